@@ -252,7 +252,7 @@ COMMANDS = {
         msg("help_summary.postgresql", "Inspect and operate replicated PostgreSQL databases."),
     ),
     "manager": _command(
-        "hasys.cli.commands.manager:manager",
+        "hasys.manager.commands.manager:manager",
         _MANAGE,
         msg("help_summary.manager", "Set up the web manager, which also sends the alerts."),
     ),

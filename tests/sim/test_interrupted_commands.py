@@ -222,10 +222,10 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         "hasys.features.protect.commands.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
         "hasys.features.protect.commands.addition.new_parts.find_uses": lambda units: {},
         "hasys.features.protect.commands.flow.plan_proof": lambda *_: None,
-        "hasys.features.protect.commands.manager_protection.list_local_addresses": list,
-        "hasys.features.protect.commands.manager_protection.local_node_name": lambda: "n1",
-        "hasys.features.protect.commands.manager_protection.load_protection": lambda: None,
-        "hasys.features.protect.commands.manager_protection.inspect_manager": lambda wanted, node: (
+        "hasys.manager.commands.manager_protection.list_local_addresses": list,
+        "hasys.manager.commands.manager_protection.local_node_name": lambda: "n1",
+        "hasys.manager.commands.manager_protection.load_protection": lambda: None,
+        "hasys.manager.commands.manager_protection.inspect_manager": lambda wanted, node: (
             ManagerCheck(wanted, node),
             profile(MANAGER_UNIT),
         ),

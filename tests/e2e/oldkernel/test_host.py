@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.features.protect.steps.services.manager_steps import _render_standby_unit
 from hasys.lab.shell import run
 from hasys.manager.certificate import ensure_certificate
+from hasys.manager.steps.manager_steps import _render_standby_unit
 from hasys.model.manager_protection import SETTINGS_FILE, ManagerProtection
 from hasys.node.installation.manager_systemd_units import SandboxedService
 from hasys.util import dataclass_json

@@ -10,9 +10,9 @@ import pytest
 from click.testing import CliRunner
 from cryptography import x509
 
-from hasys.cli.commands.manager_install_and_link import install
 from hasys.manager import certificate
 from hasys.manager.certificate import CertificateReloader, ensure_certificate
+from hasys.manager.commands.manager_install_and_link import install
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.server import ManagerSettings, serve
 from hasys.model.errors import ConfigRefused

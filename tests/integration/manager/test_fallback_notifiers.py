@@ -317,7 +317,7 @@ def test_root_switches_to_owner_before_using_service_directory(tmp_path: Path) -
     owner = os.geteuid() or 61234
     os.chown(directory, owner, -1)
     program = (
-        "import sys, pathlib, hasys.cli.commands.notifier as cli; "
+        "import sys, pathlib, hasys.manager.commands.notifier as cli; "
         "(cli._switch_user_to_directory_owner(pathlib.Path(sys.argv[1])) / 'f').touch()"
     )
     subprocess.run([sys.executable, "-c", program, str(directory)], check=True)

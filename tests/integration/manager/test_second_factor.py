@@ -12,9 +12,9 @@ import pytest
 import sqlalchemy as sa
 from click.testing import CliRunner
 
-from hasys.cli.commands.manager_install_and_link import link, reset_second_factor
 from hasys.manager.auth import totp
 from hasys.manager.auth.login_throttle import FREE_ATTEMPTS, MAX_DELAY_SECONDS
+from hasys.manager.commands.manager_install_and_link import link, reset_second_factor
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.notifications.contacts import SecretCipher

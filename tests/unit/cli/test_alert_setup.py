@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from hasys.cli.alert_setup import AlertSetup
+from hasys.manager.commands.alert_setup import AlertSetup
 from hasys.manager.v1 import manager_pb2 as pb
 from tests.support.messages import has_message
 
@@ -22,7 +22,7 @@ def test_notifier_that_the_manager_does_not_know_is_reported(
     warns: bool,
 ) -> None:
     monkeypatch.setattr("hasys.util.systemd.UNIT_DIR", tmp_path)
-    monkeypatch.setattr("hasys.cli.alert_setup._load_authority", Mock())
+    monkeypatch.setattr("hasys.manager.commands.alert_setup._load_authority", Mock())
     if is_installed:
         (tmp_path / "hasys-notifier.service").touch()
     setup = Mock(_select_nodes=list, _test_manager=list)

@@ -141,7 +141,7 @@ FILES = [
     ),
     *record_files(
         "etc/protection.json",
-        ("features/protect/steps/services/manager_steps.py:install",),
+        ("manager/steps/manager_steps.py:install",),
         _write_protection,
         _load_protection,
         Outcome.REFUSED,

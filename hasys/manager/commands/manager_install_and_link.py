@@ -8,10 +8,10 @@ from pathlib import Path
 import click
 
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.manager_local_enrollment import plan_local_enrollment
 from hasys.cli.manager_rights import CEILING_CHOICE, YES_OPTION
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output_translation import echo, warn
+from hasys.manager.commands.manager_local_enrollment import plan_local_enrollment
 from hasys.model.coded_messages import msg
 from hasys.node.installation.manager_systemd_units import SandboxedService
 from hasys.node.installation.windows_services import WindowsService

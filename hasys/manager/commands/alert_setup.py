@@ -17,16 +17,15 @@ from hasys.api.schema.node_steps import notifier_steps
 from hasys.api.schema.node_steps.base import Reply, StepCall
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.user_roles import Role
-from hasys.cli import alert_contact
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import current_cluster_dir
-from hasys.cli.commands import manager_install_and_link
-from hasys.cli.commands.manager_enrollment import enroll_in_directory
 from hasys.cli.confirmation import confirm
-from hasys.cli.manager_local_enrollment import LocalEnrollment, find_enrollments
 from hasys.cli.manager_rights import ManagerRights
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
+from hasys.manager.commands import alert_contact, manager_install_and_link
+from hasys.manager.commands.manager_enrollment import enroll_in_directory
+from hasys.manager.commands.manager_local_enrollment import LocalEnrollment, find_enrollments
 from hasys.manager.data_directory import DataDirectory, default_data_directory
 from hasys.manager.notifier.manager_and_peer_connections import call_manager
 from hasys.manager.notifier.protocol import derive_setup_key, seal, unseal

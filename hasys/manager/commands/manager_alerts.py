@@ -72,7 +72,7 @@ def alerts(
         )
     require_root()
     with requires_extra("manager"):
-        from hasys.cli import alert_contact, alert_setup
+        from hasys.manager.commands import alert_contact, alert_setup
     setup = alert_setup.AlertSetup(url)
     if remove:
         setup.remove_notifiers(yes=yes)

@@ -21,11 +21,12 @@ from hasys.features.protect.commands import proposal
 from hasys.features.protect.commands.flow import report_redundancy
 from hasys.features.protect.commands.rollback import apply_or_roll_back
 from hasys.features.protect.commands.unprotect import unprotect as unprotect_command
-from hasys.features.protect.steps.services import inspection, manager_steps
-from hasys.features.protect.steps.services.manager_inspection import inspect_manager
+from hasys.features.protect.steps.services import inspection
 from hasys.features.protect.workflow import protect as workflow
 from hasys.features.protect.workflow.unprotect import plan_unprotect
 from hasys.manager.protection.settings import load_protection
+from hasys.manager.steps import manager_steps
+from hasys.manager.steps.manager_inspection import inspect_manager
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.manager_protection import DATA_DIRECTORY, MANAGER_UNIT, ManagerProtection

@@ -7,20 +7,20 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.commands import manager_enrollment, manager_install_and_link, notifier
 from hasys.cli.lazy_group import PartlyLazyGroup
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output_translation import echo
+from hasys.manager.commands import manager_enrollment, manager_install_and_link, notifier
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import log_to_stderr
 
 _LAZY_COMMANDS = {
-    "alerts": ("hasys.cli.commands.manager_alerts", "alerts"),
+    "alerts": ("hasys.manager.commands.manager_alerts", "alerts"),
     "approve": ("hasys.cli.commands.approve", "approve"),
-    "protect": ("hasys.features.protect.commands.manager_protection", "protect"),
-    "unprotect": ("hasys.features.protect.commands.manager_protection", "unprotect"),
-    "snapshot": ("hasys.cli.commands.manager_standby", "snapshot"),
-    "standby": ("hasys.cli.commands.manager_standby", "standby"),
+    "protect": ("hasys.manager.commands.manager_protection", "protect"),
+    "unprotect": ("hasys.manager.commands.manager_protection", "unprotect"),
+    "snapshot": ("hasys.manager.commands.manager_standby", "snapshot"),
+    "standby": ("hasys.manager.commands.manager_standby", "standby"),
 }
 
 

@@ -9,9 +9,9 @@ import click
 
 from hasys.cli import manager_rights
 from hasys.cli.cluster_context_selection import context_path, current_cluster_dir
-from hasys.cli.commands.manager_enrollment import enroll_in_directory, unused_settings_directory
 from hasys.cli.manager_rights import CEILINGS, ManagerRights
 from hasys.cli.output_translation import translate, warn
+from hasys.manager.commands.manager_enrollment import enroll_in_directory, unused_settings_directory
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.node.certificates.pki import CertificateAuthority, common_name, organizational_unit, read_certificate

@@ -1,0 +1,1 @@
+"""The ``hasys manager`` commands."""

@@ -1,0 +1,1 @@
+"""Install and remove the protected web manager and the fallback notifier on one machine."""
