@@ -34,7 +34,8 @@ def parsed_sources(words: Collection[str]) -> Iterator[tuple[Path, ast.Module]]:
 
 def is_client(path: Path) -> bool:
     package, *rest = path.relative_to(PACKAGE).with_suffix("").parts
-    return package in CLIENT_PACKAGES or (package == "features" and len(rest) > 1 and rest[1] in CLIENT_PARTS)
+    part = {"features": rest[1:2], "manager": rest[:1]}.get(package, [])
+    return package in CLIENT_PACKAGES or any(name in CLIENT_PARTS for name in part)
 
 
 def string_constants(node: ast.AST) -> set[str]:
