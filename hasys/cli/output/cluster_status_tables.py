@@ -56,6 +56,8 @@ _BOUND_NOTE = msg(
     "BOUND is the limit that the timeouts put on a failover; 'hasys doctor what-if NODE' shows the expected time.",
 )
 PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
+_FEATURE_NOTES, _FEATURE_PROBLEMS = tuple(find_all(GROUP_NOTES)), tuple(find_all(GROUP_PROBLEMS))
+"""They are imported now, because an upgrade may replace the files while a command watches the status."""
 
 
 def process_row(process: mpb.OwnProcess) -> list[str]:
@@ -299,7 +301,7 @@ def list_node_cells(group: api.GroupView) -> list[Text]:
 
 
 def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable[list[str | Text]]:
-    is_healthy = group.redundant and not any(is_bad(group, time_formatter) for is_bad in find_all(GROUP_PROBLEMS))
+    is_healthy = group.redundant and not any(is_bad(group, time_formatter) for is_bad in _FEATURE_PROBLEMS)
     notes = (
         get_prose(group, "reason"),
         *list_redundancy_notes(group, get_prose(group, "alone")),
@@ -378,7 +380,7 @@ def list_activity_notes(
     if group.drill_overdue:
         yield format_overdue_drill(group.name)
     yield format_kept_sandbox(group.sandbox, time_formatter)
-    for list_notes in find_all(GROUP_NOTES):
+    for list_notes in _FEATURE_NOTES:
         yield from list_notes(group, time_formatter, includes_successes)
 
 
