@@ -17,10 +17,12 @@ from pathlib import Path
 import click
 import pytest
 
+from hasys.cli import feature_table
 from hasys.cli.lazy_group import CommandWithForms, PartlyLazyGroup, TableGroup
 from hasys.cli.main import COMMANDS
 from hasys.cli.platform_support import LINUX_COMMANDS, POSIX_MODULES, WINDOWS_MODULES
 from hasys.model.former_names import current_spelling
+from hasys.workflows.feature_table import INSTALL_JOBS, INSTALL_SOFTWARE, TAKE_OVER
 from tests import ROOT
 from tests.proofs import proves
 
@@ -32,9 +34,16 @@ PROGRAMS = (
     "hasys.manager.server",
     "hasys.cli.main",
     *(COMMANDS[name].module for name in ("status", "apply", "switchover", "edit", "get")),
+    *(hook.module for hook in (*feature_table.GROUP_NOTES, *feature_table.GROUP_PROBLEMS)),
 )
 """The modules that must work completely on Windows, with everything that they import."""
-IMPORTED_LATER = ("hasys.node.witness_job_step", "hasys.manager.protection.active", "hasys.manager.auth.login_links")
+IMPORTED_LATER = (
+    "hasys.node.witness_job_step",
+    "hasys.manager.protection.active",
+    "hasys.manager.auth.login_links",
+    feature_table.FIX_DIFFERENCES.module,
+    *(hook.module for hook in (INSTALL_SOFTWARE, INSTALL_JOBS, TAKE_OVER)),
+)
 """The modules that these programs start as a process, or import inside a function."""
 LINUX_FUNCTIONS = {
     "hasys.linux": "callers reach these functions through hasys.portable, or only under systemd",
