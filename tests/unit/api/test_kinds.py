@@ -19,8 +19,8 @@ HINT = "see 'Adding a kind of resource' in docs/development/README.md"
 NOT_GENERIC = (
     "workflows/new_services/",
     "features/protect/workflow/service_manifest.py",
-    "importing/",
-    "adoption/",
+    "features/migration/importing/",
+    "features/migration/adoption/",
     "lab/",
     "node/standalone/",
 )
@@ -102,7 +102,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "features/backups/workflow/data/", "features/backups/steps/setup/", "features/backups/commands/backup_offer.py",
         "features/protect/steps/preparation/survey.py", "features/protect/steps/proof/monitor.py",
         "features/protect/workflow/preparation.py",
-        "workflows/protection/group_change/",
+        "features/protect/workflow/group_change/", "workflows/group_settings/layout.py",
         "api/schema/postgresql_", "cli/commands/postgresql/", "store/leader/database_status.py",
         "workflows/postgresql/",
         "api/schema/kinds/pooler.py", "node/recovery/database_override.py",
@@ -110,7 +110,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
         "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
         "features/drills/agent/backups.py",
-        "node/doctor/", "api/server/major_version_updates.py",
+        "node/doctor/", "features/protect/checks.py", "api/server/major_version_updates.py",
         "features/drills/agent/coordinator.py", "reconciler/replicas/",
         "store/leader/group_status.py", "workflows/membership/node_preparation.py",
         "workflows/replica_rebuild.py", "store/cluster_policy.py",
@@ -126,7 +126,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/replica_status.py",
         "features/backups/workflow/data/", "features/backups/commands/backup_offer.py",
         "features/backups/agent/backups/host.py",
-        "features/protect/steps/proof/risky_settings.py", "workflows/protection/group_change/",
+        "features/protect/steps/proof/risky_settings.py", "features/protect/workflow/group_change/",
+        "workflows/group_settings/layout.py",
         "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
         "directories/", "reconciler/host/package_upgrades.py",
@@ -147,7 +148,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # The units of an application are proven, prepared on a Standby, added and removed.
         "features/protect/commands/later_proof.py", "features/protect/commands/proof.py", "features/protect/checks.py",
         "features/protect/steps/preparation/survey.py", "features/protect/steps/proof/monitor.py",
-        "workflows/protection/group_change/",
+        "features/protect/workflow/group_change/", "workflows/group_settings/layout.py",
         "resources/application/kind_registration.py",
         "features/drills/agent/coordinator.py", "workflows/membership/node_preparation.py",
         "features/protect/commands/proposal.py", "features/protect/workflow/protect.py",
@@ -168,7 +169,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "Database": ("workflows/installation/rollback.py",),
     # An edit on a node is saved to the store.
     "ConfigFile": (
-        "features/protect/steps/proof/risky_settings.py", "workflows/protection/group_change/",
+        "features/protect/steps/proof/risky_settings.py", "features/protect/workflow/group_change/",
+        "workflows/group_settings/layout.py",
         "api/schema/config_file_start_order.py",
         "api/server/config_file_edits.py", "workflows/installation/upgrade.py",
         "features/protect/commands/proposal.py",
@@ -185,7 +187,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     "NetbiosName": ("node/doctor/",),
     "ScheduledJobs": (
-        "features/protect/workflow/", "features/protect/commands/",
+        "features/protect/workflow/", "features/protect/commands/", "workflows/manifests/deletion_warnings.py",
         # A backup holds the definitions of the jobs.
         "features/backups/steps/kit/group_setup.py", "features/backups/steps/kit/repair.py",
     ),
