@@ -387,7 +387,7 @@ BUGS = {
         "features/protect/workflow/unprotect.py",
         "if len(primaries) > 1 or is_outdated:",
         "if len(primaries) > 1:",
-        "unit/workflows/test_protection.py",
+        "unit/features/protect/workflow/test_protection.py",
     ),
     "in-sync-set-overwrites": Bug(
         "api/server/in_sync_set_updates.py",
