@@ -1,6 +1,7 @@
 """Test the jobs on nodes in the browser, on machines with systemd, while a client writes to a replicated directory.
 
-The manager runs on n2 as ``hasys manager install`` sets it up.
+The cluster is the README's pair unless a test says otherwise. The manager runs on n2 as ``hasys manager install`` sets
+it up.
 """
 
 from __future__ import annotations
@@ -26,11 +27,13 @@ from tests.support.lab.booted import wait_booted
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Lab
 from tests.support.lab.joining import JOIN_COMMAND_PATTERN, hasys
+from tests.support.lab.router import GATEWAY_OPTIONS, Router
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
 
 PASSWORD = "correct horse battery staple"
 ADMINISTRATOR = Rights(PASSWORD)
+WITH_WITNESS = pytest.mark.parametrize("site", [{"has_witness": True}], indirect=True)
 INSTALL_WORKER = r"""
 printf '[Service]\nExecStart=/bin/sleep infinity\n' >/etc/systemd/system/worker.service; systemctl daemon-reload
 """
@@ -42,12 +45,15 @@ WORKER = (
 class Site:
     """The cluster ``shop`` with the group ``shop``, and a client that records each acknowledged write."""
 
-    def __init__(self, lab: Lab, *, has_witness: bool, ceiling: str) -> None:
+    def __init__(self, lab: Lab, *, has_witness: bool = False, ceiling: str = "admin") -> None:
         self.lab, self.ceiling, self.rebooted = lab, ceiling, list[str]()
         lab.record.data.chmod(0o711)  # The manager's user must be able to traverse it.
         machines = {name: self.boot(name) for name in ("n1", "n2", "w")[: 3 if has_witness else 2]}
         members = [f"--{'witness' if n == 'w' else 'node'}={n}={','.join(_addresses(m))}" for n, m in machines.items()]
-        for name, join in JOIN_COMMAND_PATTERN.findall(hasys(machines["n1"], "init", "--cluster", "shop", *members)):
+        if not has_witness:
+            Router(lab)
+        init = ("init", "--cluster", "shop", *members, *(() if has_witness else GATEWAY_OPTIONS))
+        for name, join in JOIN_COMMAND_PATTERN.findall(hasys(machines["n1"], *init)):
             hasys(machines[name], *join.split())
         self.hasys("apply", "-f", "-", feed=workload.manifest())
         self.link = ui.find_link(self.hasys("manager", "install", "--start", "--ceiling", ceiling, "--yes"))
@@ -66,6 +72,8 @@ class Site:
             name, host, (*command, *booted.boot(str(self.lab.record.data), whole=True)), pid1=True
         )
         wait_booted(machine)
+        # Hide the host's files. With a copy of them on every node, the group would wait for the choice of a replica.
+        machine.run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", workload.PATH)
         booted.disk_at(machine, workload.PATH)
         return machine
 
@@ -112,7 +120,7 @@ def _run_on(machine: Machine) -> flows.RunCommand:
 @pytest.fixture
 def site(request: pytest.FixtureRequest) -> Iterator[Site]:
     with lab_or_skip() as lab:
-        yield Site(lab, **{"has_witness": True, "ceiling": "admin", **getattr(request, "param", {})})
+        yield Site(lab, **getattr(request, "param", {}))
         for name, machine in lab.machines.items():  # pytest shows this if the test has failed.
             files = "/etc/hasys/shop/*/data/{tasks,jobs}/*/{output,errors}"
             outputs = machine.run("bash", "-c", f"tail {files} 2>/dev/null; true") if machine.on else ""
@@ -142,9 +150,7 @@ def _finish_task(tab: Page, rights: Rights = ADMINISTRATOR) -> Locator:
 
 
 @proves("A18", "A22", "F12")
-@pytest.mark.parametrize(
-    "site", [{"has_witness": False, "ceiling": each} for each in ("admin", "operator")], indirect=True
-)
+@pytest.mark.parametrize("site", [{"ceiling": each} for each in ("admin", "operator")], indirect=True)
 def test_node_settings_reach_every_server_only_with_the_rights_of_root(site: Site, tab: Page, tmp_path: Path) -> None:
     n2, approvals = site.lab.machines["n2"], []
 
@@ -175,10 +181,7 @@ def test_node_settings_reach_every_server_only_with_the_rights_of_root(site: Sit
 
 
 @proves("A17")
-@pytest.mark.parametrize("site", [{"has_witness": False}], indirect=True)
 def test_detection_time_of_two_nodes_with_takeovers_is_changed_in_the_form(site: Site, tab: Page) -> None:
-    site.hasys("config", "set", "ReplicatedDirectory/data", "bothMayWrite=true")
-    site.hasys("cluster", "policy", "set", "alone-allowed", "--yes")
     open_nodes(tab, "en", "n1")
     click(tab, "en", "settings.tab_nodes")
     tab.get_by_role("tab", name="Failure detection").click()
@@ -205,21 +208,34 @@ def _remove(tab: Page, node: str) -> None:
     _finish_task(tab).get_by_role("button", name="Close").click()
 
 
-def test_patch_run_reboots_its_own_node_and_that_of_the_manager(site: Site, tab: Page) -> None:
+def _renew_and_diagnose(tab: Page, node: str) -> None:
+    open_nodes(tab, "en", node)
+    click(tab, "en", "servers.renew")
+    expect(_finish_task(tab)).to_contain_text("renewed until")
+    ui.confirm(tab, "Close")
+    click(tab, "en", "servers.doctor")
+    expect(tab.get_by_role("log").first).to_contain_text("node certificate")
+
+
+@pytest.mark.parametrize(
+    ("site", "order"), [({}, ["n2", "n1"]), ({"has_witness": True}, ["n2", "w", "n1"])], indirect=["site"]
+)
+def test_patch_run_reboots_its_own_node_and_that_of_the_manager(site: Site, tab: Page, order: list[str]) -> None:
+    """The second cluster has a witness, because a witness has no agent and runs its jobs through its store."""
     site.wait_ready_for_patching()
     command = "echo patched >>/root/runs"
     flows.patch_all_servers(tab, "en", command, "Always", ADMINISTRATOR, meanwhile=site.finish_reboots)
-    assert site.rebooted == ["n2", "w", "n1"]
-    assert [site.lab.machines[name].run("cat", "/root/runs").split() for name in site.rebooted] == [["patched"]] * 3
+    assert site.rebooted == order
+    assert [site.lab.machines[name].run("cat", "/root/runs").split() for name in order] == [["patched"]] * len(order)
     site.assert_has_all_writes(site.lab.machines["n1"])
 
 
 @pytest.mark.parametrize("site", [{"ceiling": "operator"}], indirect=True)
 def test_approved_patch_run_stops_at_a_failure_and_continues(site: Site, tab: Page) -> None:
-    n1, witness = site.lab.machines["n1"], site.lab.machines["w"]
+    n1, n2 = site.lab.machines["n1"], site.lab.machines["n2"]
     rights = Rights(approve=lambda command: n1.spawn(*hasys_command(), *command.split()[1:], "--yes"))
     site.wait_ready_for_patching()
-    witness.run("touch", "/root/broken")
+    n2.run("touch", "/root/broken")
     _switch_to_korean(tab)
     flows.start_patching(tab, "ko", "if [ -e /root/broken ]; then echo no space left; exit 1; fi", "Never")
     stopped = tab.locator("[data-run-state=Stopped]")
@@ -228,14 +244,16 @@ def test_approved_patch_run_stops_at_a_failure_and_continues(site: Site, tab: Pa
     expect(stopped.get_by_role("alert")).not_to_contain_text("failed")
     expect(stopped.get_by_role("listitem").last).to_contain_text(page_text("ko", "servers.pending"))
 
-    witness.run("rm", "/root/broken")
+    n2.run("rm", "/root/broken")
     click(tab, "ko", "servers.continue")
     wait_for(tab, "ko", tab.get_by_text(page_text("ko", "patch.finished")), rights)
     site.assert_has_all_writes(n1)
 
 
 @proves("F16")
+@WITH_WITNESS
 def test_first_server_is_replaced_and_another_is_added_and_removed(site: Site, tab: Page) -> None:
+    """The cluster has a witness, because the successor in a pair cannot have a new name."""
     site.wait_ready_for_patching()
     n3, n4 = site.boot("n3"), site.boot("n4")
     site.lab.power_off("n1")
@@ -252,7 +270,9 @@ def test_first_server_is_replaced_and_another_is_added_and_removed(site: Site, t
     site.assert_has_all_writes(n3)
 
 
+@WITH_WITNESS
 def test_new_machines_get_the_software_in_a_cluster_with_a_witness(site: Site, tab: Page, tmp_path: Path) -> None:
+    """The cluster has a witness, because a pair accepts no observer and has a replacement procedure of its own."""
     for node in ("n1", "n2"):
         site.lab.machines[node].run("sh", "-ec", INSTALL_WORKER)
     site.hasys("apply", "-f", "-", "--wait", feed=WORKER)
@@ -297,7 +317,6 @@ def test_new_machines_get_the_software_in_a_cluster_with_a_witness(site: Site, t
 
 
 @proves("F16")
-@pytest.mark.parametrize("site", [{"has_witness": False}], indirect=True)
 def test_two_nodes_change_their_policy_and_replace_the_lost_peer(site: Site, tab: Page) -> None:
     site.hasys("apply", "-f", "-", feed=workload.manifest(bothMayWrite=True))
     site.wait_ready_for_patching()
@@ -317,7 +336,6 @@ def test_two_nodes_change_their_policy_and_replace_the_lost_peer(site: Site, tab
     site.assert_has_all_writes(successor)
 
 
-@pytest.mark.parametrize("site", [{"has_witness": False}], indirect=True)
 def test_mistyped_witness_is_removed_and_added_with_a_second_token(site: Site, tab: Page) -> None:
     witness, command = site.boot("w"), tab.get_by_text(flows.JOIN_COMMAND)
     flows.submit_new_server(tab, "en", "w", ["no address"], role="Witness")
@@ -335,6 +353,7 @@ def test_mistyped_witness_is_removed_and_added_with_a_second_token(site: Site, t
     click(tab, "en", "servers.newToken")
     wait_for(tab, "en", command.filter(has_not_text=first), ADMINISTRATOR)
     flows.join_new_machine(tab, "en", "w", _run_on(witness), ADMINISTRATOR)
+    _renew_and_diagnose(tab, "w")
     site.wait_ready_for_patching()
     site.lab.power_off("n1")
     site.assert_has_all_writes(site.lab.machines["n2"])
@@ -366,10 +385,4 @@ def test_downloaded_backup_is_restored_and_nodes_are_diagnosed(site: Site, tab: 
     assert "later" not in site.hasys("get", "groups")
     site.wait_ready_for_patching()
     site.assert_has_all_writes(site.lab.machines["n2"])
-
-    open_nodes(tab, "en", "w")
-    click(tab, "en", "servers.renew")
-    expect(_finish_task(tab)).to_contain_text("renewed until")
-    ui.confirm(tab, "Close")
-    click(tab, "en", "servers.doctor")
-    expect(tab.get_by_role("log").first).to_contain_text("node certificate")
+    _renew_and_diagnose(tab, "n1")
