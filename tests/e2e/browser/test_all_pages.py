@@ -1,6 +1,7 @@
 """Visit every page and tab in both languages and at two widths, while the cluster is healthy and while it fails.
 
-``make screenshots`` runs the same visits and saves what they show.
+The cluster is the README's pair. Only the state ``no-quorum`` has a witness, because the page does not report the loss
+of a peer as a lost quorum. ``make screenshots`` runs the same visits and saves what they show.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from playwright.sync_api import BrowserContext, Page, expect
 
 from hasys.lab import database
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest, group_of
+from hasys.lab.feed import Status
 from tests.e2e.browser.conftest import PORT, UI_TIMEOUT_MS, VIP
 from tests.e2e.browser.demo_manager import run_manager
 from tests.e2e.browser.page_checks import (
@@ -26,23 +28,30 @@ from tests.e2e.browser.page_checks import (
 from tests.proofs import proves
 from tests.support.lab import replicated_directory
 from tests.support.lab.environment import lab_or_skip
-from tests.support.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.pair import start_pair
 
 PARAMETERS = {"cluster": ["demo"], "group": ["shop", "db"], "node": ["n1"]}
 """The values for the parameters in the paths of the pages."""
-STATES = ("healthy", "node-lost", "no-quorum")
+STATES = {"healthy": "pair", "node-lost": "pair", "no-quorum": "witness"}
+"""The cluster of each state."""
+
+
+def _start_with_witness(lab: Lab) -> Cluster:
+    cluster = Cluster(lab)
+    cluster.start()
+    cluster.wait_ready()
+    # Otherwise the last node could continue alone, depending on the time between the two losses.
+    name = cluster.status()["cluster"]["name"]
+    cluster.apply(f"apiVersion: hasys/v1\nkind: Cluster\nmetadata: {{name: {name}}}\nspec: {{lastNode: Stop}}\n")
+    return cluster
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Yield a cluster of this module's own, with a replicated directory, a database and a group on one node."""
     with lab_or_skip() as lab:
-        demo = Cluster(lab)
-        demo.start()
-        demo.wait_ready()
-        # Otherwise the state without a quorum would depend on how long the visits of the previous state took.
-        name = demo.status()["cluster"]["name"]
-        demo.apply(f"apiVersion: hasys/v1\nkind: Cluster\nmetadata: {{name: {name}}}\nspec: {{lastNode: Stop}}\n")
+        demo = start_pair(lab) if request.param == "pair" else _start_with_witness(lab)
         replicated_directory.mount_node_disks(demo)
         lab.record.data.chmod(0o711)  # The database user must reach its data directory.
         for name in demo.nodes:
@@ -68,14 +77,21 @@ def url(cluster: Cluster) -> Iterator[str]:
         yield link
 
 
-@pytest.fixture(scope="module", params=STATES)
+def _has_taken_over(status: Status) -> bool:
+    views = [group_of(status, group) for group in PARAMETERS["group"]]
+    return all(view.get("active") == "n2" and view["phase"] == "Running" for view in views)
+
+
+@pytest.fixture(scope="module")
 def state(request: pytest.FixtureRequest, cluster: Cluster, url: str) -> str:
-    """Bring the cluster into each of ``STATES``. Every state adds a fault to the one before it."""
-    if request.param != "healthy" and group_of(cluster.status(), "shop")["active"] == "n1":
+    """Bring the healthy cluster into one of ``STATES``."""
+    if request.param != "healthy":
         cluster.lab.power_off("n1")
+    if request.param == "node-lost":
+        cluster.wait_now(_has_taken_over, 90, "n2 to take over")
+    if request.param == "no-quorum":
         for group in PARAMETERS["group"]:
             cluster.wait_running(group, "n2", timeout=90)
-    if request.param == "no-quorum":
         cluster.lab.power_off("w")
     return str(request.param)
 
@@ -97,6 +113,7 @@ def _open_tabs(page: Page) -> Iterator[str]:
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(not database.version(), reason="needs PostgreSQL")
 @pytest.mark.parametrize("language", ["en", "ko"])
+@pytest.mark.parametrize(("state", "cluster"), STATES.items(), ids=list(STATES), indirect=True, scope="module")
 def test_every_page_fits_the_window_and_is_translated(
     context: BrowserContext, url: str, state: str, language: str
 ) -> None:
