@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(400)]
 
 def test_page_follows_the_adoption_and_does_not_call_a_returned_service_down(browser: Browser) -> None:
     expect.set_options(timeout=UI_TIMEOUT_MS)
-    with keepalived_lab() as lab, browser.new_context(ignore_https_errors=True, locale="en-US") as context:
+    with keepalived_lab("gateway") as lab, browser.new_context(ignore_https_errors=True, locale="en-US") as context:
         for machine in lab.machines:
             machine.spawn("python3", "-m", "http.server", str(PORT), "--directory", "/srv")
         lab.wait_holders()
