@@ -1,4 +1,7 @@
-"""Test that the picture of a group tells a fault of the witness from a fault of the network."""
+"""Test that the picture of a group tells a fault of the witness from a fault of the network.
+
+The cluster is not the pair, because the faults are those of a witness.
+"""
 
 from __future__ import annotations
 
