@@ -270,7 +270,7 @@ PAST_FAULTS = {
         "0.5.0",
         "One MEMORY table made a replay of MariaDB's binary logs ignore missing rows in all tables.",
         Bug(
-            "drill/mariadb/server.py",
+            "features/backups/mariadb/server.py",
             '_find_in_file(_SKIPPED_ROW, work / "server.log") - memory_tables:',
             'not memory_tables and _find_in_file(_SKIPPED_ROW, work / "server.log"):',
             "integration/drill/kernel/test_mariadb_replay.py::test_memory_table_excuses_no_row_of_another_table",
