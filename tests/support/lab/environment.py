@@ -20,6 +20,7 @@ from hasys.lab.lab import missing
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from hasys.node.supervision.supervisor import PROCESS_ENDED
+from tests import ROOT
 from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
 from tests.support.lab.instrumented import Cluster, Lab, RootDiskLab
 from tests.support.messages import pattern
@@ -169,6 +170,8 @@ def lab_or_skip(lab_class: type[Lab] = Lab) -> Iterator[Lab]:
     unmet = missing()
     if unmet:
         pytest.skip(unmet)
+    if ROOT.is_relative_to("/srv"):
+        pytest.fail(f"the machines of a lab mount their own disks at /srv, which would hide {ROOT}; move this clone")
     with lab_class() as lab:
         yield lab
 
