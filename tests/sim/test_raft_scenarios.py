@@ -402,6 +402,14 @@ def test_write_is_not_acknowledged_before_it_is_durable_on_a_majority() -> None:
     assert write_latency(world, leader_of(world), 3.0) >= 0.5
 
 
+@proves("S2")
+def test_write_that_only_the_leader_has_stored_is_not_acknowledged() -> None:
+    world = start_cluster()
+    for name in followers(world):
+        world.machines[name].disk_delay = (0.5, 0.5)
+    assert write_latency(world, leader_of(world), 3.0) >= 0.5
+
+
 # ---------------------------------------------------------------- Replication
 @pytest.mark.parametrize("seed", range(10))
 def test_leader_killed_with_many_pending_batches_catches_up_within_a_second(seed: int) -> None:
