@@ -130,3 +130,16 @@ def test_idle_replica_names_the_clock_of_the_new_primary_after_failover() -> Non
     world.move_group("n2")
     world.run(30)
     assert world.remote_node.metadata_dir.current.metadata.clock == "n2"
+
+
+def test_batch_that_a_power_loss_interrupts_is_applied_again_without_the_primary() -> None:
+    world = ScriptedTwoSiteWorld()
+    remote, deadline = world.nodes[REMOTE_NODE], world.clock.now + 30
+    world.write("f", "second")
+    while not remote.metadata_dir.durable.metadata.joining:
+        assert world.clock.step() < deadline
+    world.cut_off("n1", "n2")
+    remote.crash()
+    remote.boot()
+    world.run(5)
+    assert (world.read_text("f", REMOTE_NODE), remote.metadata_dir.durable.metadata.joining) == ("second", False)

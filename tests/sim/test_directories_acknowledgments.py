@@ -1,6 +1,9 @@
-"""Test that a replica acknowledges only changes that it has applied."""
+"""Test that a change is acknowledged only when the replicas have applied it, and have stored the in-sync set."""
 
 from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
 
 import pytest
 
@@ -31,3 +34,16 @@ def test_location_of_a_file_does_not_acknowledge_the_write_that_follows(
     assert world.write("f", "text")
     assert in_transit
     assert set(world.members()) == {"n1"}
+
+
+def test_write_waits_until_the_remaining_replica_has_stored_a_drop(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, on_stored, held = ScriptedWorld(3), ReceiverSession._on_in_sync_set_stored, list[Callable[[], None]]()
+    world.create("f")
+    monkeypatch.setattr(ReceiverSession, "_on_in_sync_set_stored", lambda *args: held.append(partial(on_stored, *args)))
+    world.nodes["n3"].crash()
+    assert not world.write("f", "text")
+    assert (set(world.members()), world.read_text("f", "n2"), world.app().pending) == ({"n1", "n2"}, "text", 1)
+    for confirm in held:
+        confirm()
+    world.run(0.5)
+    assert (set(world.members()), world.app().pending) == ({"n1", "n2"}, 0)

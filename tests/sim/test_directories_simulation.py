@@ -98,8 +98,12 @@ def test_takeover_without_quorum_loses_nothing_or_backs_it_up(policy: str) -> No
 
 
 def test_writes_are_preserved_when_both_nodes_wrote_on_one_timeline() -> None:
+    """A change of the simulation changes the history of each seed, so the test searches for one that needs the rule."""
+    *_, without_rule = TAKEOVER_MUTATIONS["a node that wrote alone leaves the timeline"]
+    with without_rule():
+        needs_rule = next(seed for seed in range(10, 110) if _has_violation(seed, ALONE_ALLOWED))
     with take_over_on_same_timeline():
-        assert not any(_has_violation(seed, ALONE_ALLOWED) for seed in range(11, 15))
+        assert not any(_has_violation(seed, ALONE_ALLOWED) for seed in (needs_rule, *range(11, 15)))
 
 
 @pytest.mark.parametrize("rule", TAKEOVER_MUTATIONS)

@@ -1,9 +1,11 @@
-"""Test the replies and the timeouts of changes that are answered early."""
+"""Test the replies and the timeouts of fsyncs, and of changes that are answered early."""
 
 from __future__ import annotations
 
 from functools import partial
 from typing import Any
+
+import pytest
 
 from hasys.directories.protocol.connected_replica_state import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.pending_writes import PendingWrites
@@ -28,6 +30,20 @@ def test_nothing_is_answered_early_while_a_replica_is_missing() -> None:
     pending.blocked, peer.done = False, 2
     pending.answer()
     assert replies == [1, 2, 3]
+
+
+@pytest.mark.parametrize("last", ["primary", "n2", "n3"])
+def test_fsync_returns_only_when_the_primary_and_every_replica_have_synced(last: str) -> None:
+    (pending, n2), n3, replies = with_replica(), Peer("n3", NO_LINK, 0.0, PeerState.IN_SYNC), list[str]()
+    pending.needed = pending.followed = (n2, n3)
+    n2.required_from = n3.required_from = 0
+    pending.flush(1, replies.append, local_only=False)
+    syncs = {"primary": pending.on_local_flush, "n2": partial(pending.flushed, n2), "n3": partial(pending.flushed, n3)}
+    for name in syncs.keys() - {last}:
+        syncs[name](1)
+    assert replies == []
+    syncs[last](1)
+    assert replies == [""]
 
 
 def test_fsync_behind_the_backlog_makes_a_replica_slow_only_without_progress() -> None:
