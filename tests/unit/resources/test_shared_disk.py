@@ -1,10 +1,11 @@
-"""Test how the shared disk driver handles a mount that fails, in virtual time."""
+"""Test how the shared disk driver waits for its permit and handles a mount that fails, in virtual time."""
 
 from __future__ import annotations
 
 import threading
 from pathlib import Path
 from typing import cast
+from unittest.mock import AsyncMock, Mock
 
 import anyio
 import pytest
@@ -36,6 +37,29 @@ class BusyDiskDriver(SharedDiskDriver):
         if self.refusals:
             self.refusals -= 1
             raise DeviceBusy("mount exit status 32: /dev/sdb already mounted or mount point busy.")
+
+
+@pytest.mark.parametrize(("permits", "expected"), [(0, []), (1, ["check"]), (2, ["check", "mount"])])
+async def test_disk_is_checked_and_mounted_only_with_a_permit(
+    permits: int, expected: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A check can take so long that the permit ends, so the mount needs it again."""
+    remaining, steps = anyio.Semaphore(permits), list[str]()
+    context = DriverContext(ResourceInstance("n1", "web", "disk", 1), remaining.acquire, Mock(), Mock())
+    spec = pb.SharedDiskSpec(device="/dev/sdb", mount_point="/srv/data")
+    disk = SharedDiskDriver(context, spec, Mock(), FakeMounts([]))
+
+    async def mount() -> None:
+        steps.append("mount")
+        await anyio.sleep_forever()
+
+    monkeypatch.setattr(disk, "_resolve_mount_point", AsyncMock())
+    monkeypatch.setattr(disk, "_create_mount_point", AsyncMock())
+    monkeypatch.setattr(disk, "_fsck", AsyncMock(side_effect=lambda: steps.append("check")))
+    monkeypatch.setattr(disk, "_mount_with_retry", mount)
+    with anyio.move_on_after(600):
+        await disk.run()
+    assert steps == expected
 
 
 async def test_briefly_busy_device_is_mounted_after_retries() -> None:
