@@ -80,6 +80,15 @@ class History:
         kinds = ("size", "block", "mode", "tags")
         return {c: v[-1][0] for c, v in branch.values.items() if c[0] in kinds and c[1] == id}
 
+    def changed_cells(self) -> set[Cell]:
+        return {cell for branch in self.branches for cell in branch.values}
+
+    def release(self, cells: Iterable[Cell]) -> None:
+        """End the guarantees for cells that were overwritten in another history, until they are written again."""
+        for cell in cells:
+            self.acked.pop(cell, None)
+            self.synced.pop(cell, None)
+
     def confirm(self, index: int) -> None:
         branch, cells = self._cells[index]
         self._guarantee(branch, dict.fromkeys(cells, index), self.acked)

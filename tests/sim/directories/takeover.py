@@ -92,6 +92,8 @@ class TakeoverModel:
         world = self.world
         if self.policy == ARBITER:
             return node.start_worker(world.store.override_epoch, self._taker_copy_set, won_arbitration=True)
+        self.check_preserved()
+        node.diverged_blocks -= data_blocks(node.disk.tree)  # They are in service again, so they may be overwritten.
         if not self.histories:
             fork = self._discarded_histories.get(node.name) or self._fork_history(node)
             self.histories = {name: fork if name == node.name else world.history for name in world.nodes}
@@ -100,9 +102,9 @@ class TakeoverModel:
     def _fork_history(self, node: Node) -> History:
         state = cells(node.disk.tree)
         common, current = self._common_history, self.world.history
-        # The last primary may have made further changes after the quorum was lost, until its worker ended.
-        was_primary = self.world.store.copy_set.writer == node.name and len(current.branches) == len(common.branches)
-        (current if was_primary else common).check(state, common.acked, f"{node.name} takes over without")
+        # The last primary may have made and replicated further changes after the quorum was lost.
+        is_same_primary = len(current.branches) == len(common.branches)
+        (current if is_same_primary else common).check(state, common.acked, f"{node.name} takes over without")
         self._fork_count += 1
         self._common_blocks = data_blocks(node.disk.tree)
         fork = History()
@@ -170,6 +172,9 @@ class TakeoverModel:
         if self.histories:
             self.world.history = self.histories.pop(store.copy_set.writer)
             self._discarded_histories = self.histories
+            for name in self.histories.keys() & store.copy_set.members.keys():
+                # The winner acknowledged nothing alone, so the other replica is as good, with its own writes.
+                self.world.history.release(self.histories[name].changed_cells())
             self.histories = {}
             self.world.nodes[store.copy_set.writer].diverged_blocks.clear()
 
