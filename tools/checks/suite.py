@@ -17,9 +17,9 @@ GUESTS = "qemu-system-x86 mmdebstrap flex bison bc xz-utils"
 
 
 def is_dry_run() -> bool:
-    """Return whether ``make --dry-run`` has started this program, as it does for every line that calls make."""
+    """Return whether ``make -n``, ``-q`` or ``-t`` has started this program, as for every line that calls make."""
     flags = os.environ.get("MAKEFLAGS", "").split(" ")[0]
-    return "n" in flags and not flags.startswith("-")
+    return not set("nqt").isdisjoint(flags) and not flags.startswith("-")
 
 
 def list_commands(suite: Suite, variables: Mapping[str, str]) -> list[str]:
