@@ -46,7 +46,7 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
 def is_peer_unheard(builder: DecisionBuilder) -> bool:
     """Return whether the new leader of a pair still awaits a guard, which may have taken a group over.
 
-    No group can start before that guard has reported, so a decision loses no time by waiting for it.
+    No group can start before the peer's guard has reported. The wait ends when an unheard member counts as lost.
     """
     is_pair = builder.view.uses_tokens and not builder.view.absent_voter
     return is_pair and any(builder.get_node_condition(name) is NOT_SEEN_YET for name in builder.nodes)
