@@ -266,6 +266,16 @@ PAST_FAULTS = {
             "unit/resources/postgresql/backup/test_ownership.py",
         ),
     ),
+    "later-pass-drops-its-work": Fault(
+        "0.5.0",
+        "A resync left out the writes that it had postponed below a directory that was renamed before it began.",
+        Bug(
+            "directories/protocol/resync_sender.py",
+            "work.hard_linked or not (self._first_pass or id in self._deleted)",
+            "work.hard_linked",
+            "sim/test_directories_change_map.py",
+        ),
+    ),
     "memory-table-excuses-all": Fault(
         "0.5.0",
         "One MEMORY table made a replay of MariaDB's binary logs ignore missing rows in all tables.",

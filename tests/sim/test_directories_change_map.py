@@ -17,6 +17,8 @@ from hasys.directories.protocol.environment_interfaces import Checkpoint
 from hasys.directories.protocol.messages import CompareBlock, CompareParts, Listing, PartialListing, ToReceiver
 from hasys.directories.protocol.name_snapshots import NameSnapshots
 from hasys.directories.protocol.receiver_session import ReceiverSession
+from hasys.directories.protocol.resync_queue import ResyncPlan
+from hasys.directories.protocol.resync_sender import ResyncSender
 from hasys.directories.protocol.storage_interfaces import TouchedRange
 from tests.sim.directories.filesystem import BLOCK_BYTES
 from tests.sim.directories.history import Violation
@@ -290,3 +292,38 @@ def test_file_that_is_removed_before_its_turn_causes_no_search(sent: list[ToRece
     world.remove("d/taken")
     assert _rejoin(world, "n2")
     assert not any(isinstance(message, Listing) for message in sent)
+
+
+@pytest.mark.parametrize("is_misled", [False, True])
+def test_later_pass_finds_its_work_below_a_directory_that_was_renamed_before_the_resync(
+    sent: list[ToReceiver], monkeypatch: pytest.MonkeyPatch, is_misled: bool
+) -> None:
+    """The change map still has the directory's former name, and only the first pass compares its parent.
+
+    A pass that is led to that name all the same has to search the tree.
+    """
+    world = _filled_world()
+    for path in ("d/old", "d/old/sub"):
+        world.create(path, directory=True)
+    world.create("d/old/sub/file")
+    world.run(8)
+    world.nodes["n2"].crash()
+    world.write("d/old/sub/file", "away")
+    world.rename("d/old", "d/new")
+    world.write("d/a", "y" * 16 * BLOCK_BYTES)
+    world.nodes["n1"].disk.read_seconds = 1.0
+    sent.clear()
+    world.nodes["n2"].boot()
+    deadline = world.clock.now + 60
+    while not any(isinstance(message, messages.PutObject) and message.name == b"file" for message in sent):
+        assert world.clock.step() < deadline
+    if is_misled:
+        select = ResyncPlan.select_names
+        monkeypatch.setattr(ResyncPlan, "select_names", lambda plan, id, _: select(plan, id, lambda *_: b"old"))
+    with monkeypatch.context() as busy:
+        busy.setattr(Peer, "is_resync_backlog_full", lambda _: True)
+        assert world.write("d/new/sub/file", "late", 8 * BLOCK_BYTES)
+    with patch.object(ResyncSender, "_start_pass", autospec=True, side_effect=ResyncSender._start_pass) as start_pass:
+        world.wait_until_in_sync(60)
+    assert world.compare_replicas()
+    assert any(not_found for _, _, not_found in (call.args for call in start_pass.call_args_list)) == is_misled

@@ -257,9 +257,7 @@ class ResyncSender:
         self.backoff = min(0.01 * 2.0 ** min(self._failed_passes, 16), 2.0) if self._failed_passes > 3 else self.backoff
         self._full_scan_next |= self._next.follow_moves()
         remaining = self.plan.work.items()
-        not_found = {
-            id: work for id, work in remaining if self._full_scan_next or (work.hard_linked and not self._full_scan)
-        }
+        not_found = {id: work for id, work in remaining if self._needs_search(id, work)}
         if not not_found and not self._next.records:
             return None
         self._filled = set()
@@ -267,6 +265,14 @@ class ResyncSender:
         records, self._next = list(self._next.records), NextPass()
         self._start_pass(records, not_found)
         return 1
+
+    def _needs_search(self, id: ObjectId, work: ObjectWork) -> bool:
+        """Return whether an object that this pass has not found may still exist.
+
+        The log has records of objects that are long gone. The work of a later pass is gone only by a recent deletion.
+        """
+        may_exist = work.hard_linked or not (self._first_pass or id in self._deleted)
+        return self._full_scan_next or (may_exist and not self._full_scan)
 
     def _create_deferred_links(self) -> None:
         """Create the hard links that were deferred.
@@ -338,7 +344,9 @@ class ResyncSender:
         if self._full_scan or (directory.compared and changed is None):
             return NameSelection()
         directory.partial = directory.compared
-        selection = self.plan.select_names(directory.id, changes.name_of if changes is not None else None)
+        # The map may have a former name. Only the first pass compares every directory in which a name has changed.
+        name_of = changes.name_of if changes is not None and self._first_pass else None
+        selection = self.plan.select_names(directory.id, name_of)
         return replace(selection, names=selection.names | changed) if changed else selection
 
     def _start_filter(self, directory: DirectoryScan, names: list[bytes]) -> bool:
