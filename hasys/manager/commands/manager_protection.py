@@ -12,17 +12,18 @@ from hasys.api.schema.node_steps import service_steps
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.confirmation import confirm
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.features.protect.commands import proposal
-from hasys.features.protect.commands.flow import report_redundancy
-from hasys.features.protect.commands.rollback import apply_or_roll_back
+from hasys.features.protect.commands.terminal import create_session
 from hasys.features.protect.commands.unprotect import unprotect as unprotect_command
 from hasys.features.protect.steps.services import inspection
 from hasys.features.protect.workflow import protect as workflow
+from hasys.features.protect.workflow.procedures.rollback import apply_or_roll_back
+from hasys.features.protect.workflow.procedures.session import Session
+from hasys.features.protect.workflow.procedures.verification import report_redundancy
 from hasys.features.protect.workflow.unprotect import plan_unprotect
 from hasys.manager.protection.settings import load_protection
 from hasys.manager.steps import manager_steps
@@ -87,13 +88,12 @@ def protect(
     for line in (*profile.findings.warnings, *warnings):
         warn(line)
     _print_consequences(check.protection)
-    if dry_run:
+    session = create_session(timeout, dry_run=dry_run, yes=yes)
+    if not session.is_confirmed(default=True):
         return
-    if not yes:
-        confirm(default=True)
-    _apply(plan, check.protection, timeout)
+    _apply(session, plan, check.protection)
     run_with_client(lambda cluster: steps.run_on_nodes(cluster, selected, service_steps.manager_start()))
-    report_redundancy(group)
+    report_redundancy(session, group)
     _print_addresses(check.protection)
 
 
@@ -110,7 +110,7 @@ def _check_placement(plan: workflow.ProtectPlan) -> None:
         )
 
 
-def _apply(plan: workflow.ProtectPlan, protection: ManagerProtection, timeout: float) -> None:
+def _apply(session: Session, plan: workflow.ProtectPlan, protection: ManagerProtection) -> None:
     """Create the group. After a failure, the manager runs as before, and the other nodes are cleaned up."""
 
     def create_group() -> None:
@@ -118,11 +118,13 @@ def _apply(plan: workflow.ProtectPlan, protection: ManagerProtection, timeout: f
             lambda cluster: steps.run_on_nodes(cluster, plan.nodes, service_steps.manager_install(protection))
         )
         run_with_client(
-            lambda cluster: workflow.execute_protect(cluster, plan, timeout, inspection.is_listening, print_message)
+            lambda cluster: workflow.execute_protect(
+                cluster, plan, session.timeout, inspection.is_listening, print_message
+            )
         )
 
     try:
-        apply_or_roll_back(plan.profile, plan.group, timeout, create_group)
+        apply_or_roll_back(session, plan.profile, plan.group, create_group)
     except Refused:
         with suppress(HasysError):  # The first error is the one to report.
             if not run_with_client(steps.find_manager_group):

@@ -1,10 +1,11 @@
-"""The steps of ``hasys protect`` for an existing group: add units, jobs and paths, ignore some, or merge groups."""
+"""The proposal of ``hasys protect`` for an existing group: add units, jobs and paths, ignore some, or merge groups."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.local_paths import remove_local_paths
@@ -13,19 +14,22 @@ from hasys.api.schema.render import to_yaml
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.confirmation import confirm
 from hasys.cli.output.printing import print_message
-from hasys.features.protect.commands import data_origin, flow, jobs, selection
-from hasys.features.protect.commands.standbys import Standbys, plan_standbys
+from hasys.features.protect.commands import data_origin, jobs, later_proof, selection
+from hasys.features.protect.commands.standbys import propose_standbys
 from hasys.features.protect.steps.services import new_parts, path_changes
 from hasys.features.protect.steps.services.application_paths import HOMES
 from hasys.features.protect.workflow import protect as workflow
 from hasys.features.protect.workflow import service_manifest
-from hasys.features.protect.workflow.group_change import checks, effects, execution
+from hasys.features.protect.workflow.group_change import checks, effects
 from hasys.features.protect.workflow.group_change.editor import GroupEditor, part_skipped_error
 from hasys.features.protect.workflow.group_change.transition import GroupChange, holder_of
-from hasys.features.protect.workflow.jobs import wait_for_runs
+from hasys.features.protect.workflow.jobs import split_jobs
 from hasys.features.protect.workflow.preparation import derive_needs
+from hasys.features.protect.workflow.procedures.existing_group import ChangePlan, change_and_prove, resolve_interrupted
+from hasys.features.protect.workflow.procedures.session import Session
+from hasys.features.protect.workflow.procedures.standbys import Standbys
+from hasys.features.protect.workflow.procedures.verification import ProofOptions
 from hasys.model.coded_messages import concat, msg
 from hasys.model.compose import LAYER_PATH
 from hasys.model.errors import Refused
@@ -48,10 +52,8 @@ class Addition:
     paths: Sequence[str]
     skipped: Sequence[str]
     merged: Sequence[str]
-    dry_run: bool
     force: bool
-    yes: bool
-    timeout: float
+    session: Session
     report: ProposalReport
     added_jobs: Sequence[str] = ()
     skipped_jobs: Sequence[str] = ()
@@ -62,11 +64,25 @@ def group_exists(name: str) -> bool:
     return any(obj.group.metadata.name == name for obj in groups)
 
 
-def change_group(request: Addition) -> None:
-    """Plan the change, ask once, and carry it out. Without anything to change, resolve an interrupted change."""
-    if not (request.units or request.paths or request.skipped or request.merged):
-        _resolve_interrupted(request)
+def change_group(request: Addition, options: ProofOptions) -> None:
+    """Change or prove the group. If the request asks for neither, resolve an interrupted change."""
+    session, group, report = request.session, request.group, request.report
+    has_parts = any((request.units, request.paths, request.skipped, request.merged))
+    if not (has_parts or options.is_requested):
+        report.effects = [resolve_interrupted(session, group)]
         return
+    change_and_prove(
+        session,
+        group,
+        partial(_plan_change, request) if has_parts else None,
+        partial(later_proof.plan_proof, group, options, report),
+        is_proof_requested=options.is_requested,
+        adds_units=bool(request.units or request.merged),
+    )
+
+
+def _plan_change(request: Addition) -> ChangePlan | None:
+    """Print and return the plan, or None if the group already has everything."""
     group, node = request.group, local_node_name()
     stored = run_with_client(lambda cluster: checks.fetch_changeable(cluster, group, request.merged))
     before, claims = layouts.layout_of(stored.values()), run_with_client(workflow.read_claims)
@@ -81,7 +97,7 @@ def change_group(request: Addition) -> None:
             msg("group_change.nothing_to_do", "{group} already has this; nothing was changed", group=group)
         ]
         print_message(request.report.effects[0])
-        return
+        return None
     run_with_client(lambda cluster: checks.check_change(cluster, change))
     obstacles = data_origin.check_origin(change, stored, request.paths)
     _print_plan(request, change, stored, profile)
@@ -91,20 +107,13 @@ def change_group(request: Addition) -> None:
         request, change, profile, replace(standbys.findings, obstacles=(*obstacles, *standbys.findings.obstacles))
     )
     request.report.seal(plan.fingerprint for plan in standbys.plans if plan.has_work)
-    if not _is_confirmed(request):
-        return
-    if run_with_client(lambda cluster: execution.gather_groups(cluster, change, request.timeout, print_message)):
-        change.after = _edit(request, stored, profile, job_plan)  # All units run here now, and show their links.
-    standbys.prepare()
-    run_with_client(lambda cluster: wait_for_runs(cluster, group, node, job_plan, print_message))
-    run_with_client(lambda cluster: execution.execute_change(cluster, change, request.timeout, print_message))
-    flow.report_redundancy(group)
+    return ChangePlan(change, standbys, job_plan, partial(_edit, request, stored, profile, job_plan))
 
 
 def _classify_words(request: Addition) -> Addition:
     """Separate the jobs from the units and paths, and complete the names of the skipped units."""
-    (units, timers), (paths, files) = jobs.split_jobs(request.units), jobs.split_jobs(request.paths)
-    skipped, skipped_jobs = jobs.split_jobs(request.skipped)
+    (units, timers), (paths, files) = split_jobs(request.units), split_jobs(request.paths)
+    skipped, skipped_jobs = split_jobs(request.skipped)
     skipped = [*(word for word in skipped if "/" in word), *selection.find_skipped_units(skipped)]
     return replace(
         request, units=units, paths=paths, skipped=skipped, added_jobs=timers + files, skipped_jobs=skipped_jobs
@@ -182,7 +191,8 @@ def _plan_standbys(request: Addition, change: GroupChange, profile: ServiceProfi
     needs = derive_needs(request.group, needed, list(change.after.values()), job_plan, request.skipped)
     needs = replace(needs, units=tuple(part.unit for part in profile.parts), databases=())
     has_needs = needs.units or needs.users or needs.groups or needs.jobs
-    return plan_standbys(needs, needed, layouts.node_names(change.after) if has_needs else (), request.report)
+    nodes = layouts.node_names(change.after) if has_needs else ()
+    return propose_standbys(request.session, needs, needed, nodes, request.report)
 
 
 def _check_findings(request: Addition, change: GroupChange, profile: ServiceProfile, known: Findings) -> None:
@@ -210,37 +220,3 @@ def _check_findings(request: Addition, change: GroupChange, profile: ServiceProf
         request.report.fixes += known.fixes
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
-
-
-def _is_confirmed(request: Addition) -> bool:
-    if not (request.dry_run or request.yes):
-        confirm(default=True)
-    return not request.dry_run
-
-
-def _resolve_interrupted(request: Addition) -> None:
-    group = request.group
-    change = run_with_client(lambda cluster: execution.find_unfinished(cluster, group))
-    if change is None:
-        raise Refused(
-            msg(
-                "group_change.no_parts",
-                "group {group} already exists; to change it, name a unit, or add --path, --skip or --merge",
-                group=group,
-            )
-        )
-    is_undo = not run_with_client(lambda cluster: execution.is_in_effect(cluster, change))
-    request.report.effects = [
-        msg("group_change.plan_undo", "The interrupted change of {group} will be undone.", group=group)
-        if is_undo
-        else msg("group_change.plan_finish", "The interrupted change of {group} will be completed.", group=group)
-    ]
-    print_message(request.report.effects[0])
-    if _is_confirmed(request):
-        run_with_client(
-            lambda cluster: execution.run_transition(cluster, change, request.timeout, print_message, is_undo=is_undo)
-        )
-        if is_undo:
-            print_message(execution.describe_undone(change))
-        else:
-            flow.report_redundancy(group)

@@ -1,31 +1,32 @@
-"""The steps of ``hasys protect`` for a new group: plan, check, confirm, apply and report."""
+"""Build, check and print the proposal of ``hasys protect`` for a new group, and pass it to its procedure."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import with_display_name
-from hasys.cli.confirmation import confirm
 from hasys.cli.feature_table import NEW_GROUP_OFFERS
 from hasys.cli.output.printing import print_message
-from hasys.cli.output_translation import echo, warn
+from hasys.cli.output_translation import echo
 from hasys.features.protect.commands import jobs, proposal
 from hasys.features.protect.commands.local_parts import with_local_parts
-from hasys.features.protect.commands.proof import NONE, ProofPlan, plan_proof, run_proof
+from hasys.features.protect.commands.proof import plan_proof
 from hasys.features.protect.commands.request import Request
-from hasys.features.protect.commands.rollback import apply_or_roll_back
-from hasys.features.protect.commands.standbys import Standbys, plan_standbys
+from hasys.features.protect.commands.standbys import propose_standbys
 from hasys.features.protect.steps.services import inspection
 from hasys.features.protect.workflow import protect as workflow
 from hasys.features.protect.workflow import service_manifest
-from hasys.features.protect.workflow.jobs import add_jobs, extend_manifest, wait_for_runs
+from hasys.features.protect.workflow.jobs import extend_manifest
 from hasys.features.protect.workflow.preparation import derive_needs
+from hasys.features.protect.workflow.procedures.new_group import NewGroup, create_from_inspection, create_from_module
+from hasys.features.protect.workflow.procedures.standbys import Standbys
+from hasys.features.protect.workflow.procedures.verification import NONE, ProofPlan
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.model.message_codes import ReasonKind
 from hasys.model.service_protection import Findings, ServiceProfile
 from hasys.modules import templates
 from hasys.modules.definition import Module
@@ -65,20 +66,9 @@ def protect_without_module(request: Request) -> None:
                 )
             )
     standbys = _check_findings(request, profile, objects)
-    proof = _plan_proof(request, objects)
-    if _is_confirmed(request, plan.manifest, standbys):
-        standbys.prepare()
-        apply_or_roll_back(
-            profile,
-            request.group,
-            request.timeout,
-            lambda: run_with_client(
-                lambda cluster: workflow.execute_protect(
-                    cluster, plan, request.timeout, inspection.is_listening, print_message
-                )
-            ),
-        )
-        _report_result(request, proof, objects)
+    new_group = _complete_proposal(request, plan.manifest, objects, standbys)
+    create_from_inspection(request.session, new_group, plan, inspection.is_listening)
+    _make_offers(request, objects)
 
 
 def protect_with_module(request: Request, definition: Module, values: dict[str, str]) -> None:
@@ -122,32 +112,15 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
                 node=plan.nodes[0],
             )
         )
-    proof = _plan_proof(request, manifests.objects)
-    if not _is_confirmed(request, plan.manifest, standbys):
-        return
-    standbys.prepare()
-    if refusal is not None:
-        shown, plan = plan.warnings, _plan_module(request, definition, values)
-        for line in (line for line in plan.warnings if line not in shown):
-            request.report.warn(line)
 
-    def install() -> None:
-        source = request.nodes[0]
-        run_with_client(lambda cluster: wait_for_runs(cluster, group, source, request.jobs, print_message))
-        run_with_client(
-            lambda cluster: modules.execute_install(
-                cluster, plan, request.timeout, dry_run_first=False, on_progress=print_message, on_warning=warn
-            )
-        )
-        run_with_client(lambda cluster: add_jobs(cluster, group, source, request.jobs, request.timeout, warn))
+    def print_notes(installed: modules.InstallPlan) -> None:
+        if definition.notes:
+            print_message(localized(templates.render_post_install_notes(definition, installed.values, group)))
 
-    if values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
-        install()
-    else:
-        apply_or_roll_back(profile, group, request.timeout, install)
-    if definition.notes:
-        print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
-    _report_result(request, proof, manifests.objects)
+    new_group = _complete_proposal(request, plan.manifest, manifests.objects, standbys)
+    plan_again = None if refusal is None else partial(_plan_module, request, definition, values)
+    create_from_module(request.session, new_group, plan, plan_again, print_notes)
+    _make_offers(request, manifests.objects)
 
 
 def _plan_module(
@@ -171,7 +144,7 @@ def _complete_manifest(manifest: str, request: Request) -> str:
 def _check_findings(request: Request, profile: ServiceProfile, objects: Sequence[pb.Object]) -> Standbys:
     """Print the plans for the other nodes and the warnings about all, and refuse if there is an obstacle."""
     needs = derive_needs(request.group, profile.prerequisites, objects, request.jobs, request.skipped)
-    standbys = plan_standbys(needs, profile.prerequisites, request.nodes, request.report)
+    standbys = propose_standbys(request.session, needs, profile.prerequisites, request.nodes, request.report)
     _report_findings(request, profile.findings + standbys.findings)
     return standbys
 
@@ -196,8 +169,9 @@ def _plan_proof(request: Request, objects: Sequence[pb.Object]) -> ProofPlan | N
     return plan_proof(request.group, objects, profile.units, listeners, options, request.report)
 
 
-def _is_confirmed(request: Request, manifest: str, standbys: Standbys) -> bool:
-    """State what applying does, and return whether to apply."""
+def _complete_proposal(request: Request, manifest: str, objects: Sequence[pb.Object], standbys: Standbys) -> NewGroup:
+    """Plan the proof, and state what applying does."""
+    proof = _plan_proof(request, objects)
     jobs.print_jobs(request.jobs, request.report)
     request.report.seal(plan.fingerprint for plan in standbys.plans if plan.has_work)
     print_message(
@@ -210,44 +184,16 @@ def _is_confirmed(request: Request, manifest: str, standbys: Standbys) -> bool:
             node=request.nodes[0],
         )
     )
-    if not (request.dry_run or request.yes):
-        confirm(default=True)
+    save = partial(_save_manifest, request, manifest)
+    return NewGroup(request.group, request.profile, request.address, request.jobs, standbys, proof, save)
+
+
+def _save_manifest(request: Request, manifest: str) -> None:
     if request.out is not None:
         create_and_sync_file(request.out, extend_manifest(manifest, request.group, request.jobs))
-    return not request.dry_run
 
 
-def report_redundancy(group: str) -> None:
-    """Wait briefly for a new group to become redundant, and print the result."""
-    reason, typed = run_with_client(lambda cluster: workflow.wait_for_redundancy(cluster, group))
-    if typed.kind == ReasonKind.NEEDED_FOR_MAJORITY:
-        print_message(
-            msg(
-                "protect.manual_failover",
-                "Group {group} is running, but will not fail over automatically. If its server fails, run "
-                "'hasys recover' on the Standby. To make the failover automatic, see 'hasys help two-servers'.",
-                group=group,
-            )
-        )
-    elif reason:
-        print_message(
-            msg(
-                "protect.not_redundant_yet",
-                "Group {group} is running, but is not redundant yet ({reason}). See 'hasys status {group}'.",
-                group=group,
-                reason=reason,
-            )
-        )
-    else:
-        print_message(msg("protect.redundant", "Group {group} is running and redundant.", group=group))
-
-
-def _report_result(request: Request, proof: ProofPlan | None, objects: Sequence[pb.Object]) -> None:
-    error = run_proof(proof, request.timeout)
-    report_redundancy(request.group)
-    if request.address is not None:
-        print_message(msg("protect.client_address", "Point the clients at {address}.", address=request.address.ip))
-    if error:
-        raise Refused(error)
-    for offer in find_all(NEW_GROUP_OFFERS):
-        offer(request.group, objects, not request.yes)
+def _make_offers(request: Request, objects: Sequence[pb.Object]) -> None:
+    if not request.session.dry_run:
+        for offer in find_all(NEW_GROUP_OFFERS):
+            offer(request.group, objects, not request.session.yes)

@@ -17,17 +17,13 @@ from hasys.cli.output_translation import translate
 from hasys.features.protect.commands.request import Request
 from hasys.features.protect.steps.services.generated.offers import list_offers
 from hasys.features.protect.steps.services.job_search import find_jobs, scope_of
+from hasys.features.protect.workflow.jobs import split_jobs
 from hasys.features.protect.workflow.protect import read_claims
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.crontab import mask_secrets
 from hasys.model.errors import Refused
-from hasys.model.scheduled_jobs import Job, JobPlan, is_job_name
-
-
-def split_jobs(words: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Return the words that name no job, and those that do."""
-    return [word for word in words if not is_job_name(word)], [word for word in words if is_job_name(word)]
+from hasys.model.scheduled_jobs import Job, JobPlan
 
 
 def separate_added_jobs(units: Sequence[str], paths: Sequence[str]) -> tuple[list[str], list[str], list[str]]:

@@ -1,14 +1,13 @@
-"""Show and install the units that ``hasys protect`` generates."""
+"""Show the units that ``hasys protect`` generates."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from dataclasses import replace
 
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.output.printing import print_message
-from hasys.features.protect.steps.services.generated import handover, offers, unit_files
+from hasys.features.protect.steps.services.generated import offers, unit_files
 from hasys.features.protect.steps.services.generated.program_unit import indent
 from hasys.features.protect.steps.services.generated.unit_files import GeneratedUnit
 from hasys.model.coded_messages import concat, join_texts, msg, program_output
@@ -50,16 +49,3 @@ def print_plan(units: Sequence[GeneratedUnit], report: ProposalReport) -> None:
                 "disabled.",
             )
         )
-
-
-@contextmanager
-def installing(units: Sequence[GeneratedUnit]) -> Iterator[None]:
-    """Write the units, and remove them again if the block fails. The block must not stop their programs."""
-    try:
-        for item in units:
-            unit_files.install(item)
-        yield
-    except BaseException:
-        for item in units:
-            handover.discard(item.unit)
-        raise

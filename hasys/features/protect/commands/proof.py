@@ -3,57 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import contextmanager
 from urllib.parse import urlsplit
 
 import click
 
 from hasys.api.schema.kinds import unwrap_resource
-from hasys.api.schema.proofs import ProofOutcome
-from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.output.printing import print_message
-from hasys.cli.output_translation import translate, warn
-from hasys.features.protect.commands import proposal
 from hasys.features.protect.steps.proof.monitor import build_monitor, choose_request
 from hasys.features.protect.steps.proof.remote_backends import find_remote_backends
 from hasys.features.protect.steps.proof.request_choice import ProofRequest
 from hasys.features.protect.steps.proof.risky_settings import find_risks
-from hasys.features.protect.workflow import proof as workflow
-from hasys.features.protect.workflow.protect import REDUNDANCY_TIMEOUT_SECONDS, read_claims
+from hasys.features.protect.workflow.procedures.verification import DRILL, NONE, SWITCHOVER, ProofOptions, ProofPlan
+from hasys.features.protect.workflow.protect import read_claims
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
-from hasys.model.errors import HasysError, Refused
+from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from hasys.node.programs import show_unit
 from hasys.resources.drill_behavior import drill_obstacle
 from hasys.v1 import objects_pb2 as pb
-
-DRILL, SWITCHOVER, NONE = "drill", "switchover", "none"
-
-
-@dataclass(frozen=True, slots=True)
-class ProofOptions:
-    """The options ``--url`` and ``--proof``, which are empty unless the user has given them."""
-
-    url: str = ""
-    method: str = ""
-    may_ask: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class ProofPlan:
-    """How a group will be proven."""
-
-    monitor: pb.Monitor
-    options: ProofOptions
-    coverage: str
-    """The sentences that say what a pass shows."""
-    drill_obstacle: str = ""
 
 
 def proof_options(command: CommandFunction) -> CommandFunction:
@@ -188,80 +161,3 @@ def describe_coverage(request: ProofRequest | None, units: Sequence[str]) -> str
             units=", ".join(others),
         )
     return text
-
-
-def run_proof(plan: ProofPlan | None, timeout: float) -> str:
-    """Prove the running group, and print the result.
-
-    Return the error with which the command must end, or "". Only a proof that the user has asked for can be an error.
-    """
-    if plan is None:
-        return ""
-    try:
-        run_with_client(lambda cluster: cluster.apply([pb.Object(monitor=plan.monitor)]))
-        problem = "" if plan.options.method == NONE else _prove(plan, timeout)
-    except HasysError as error:
-        problem = msg("proof.inconclusive", "the proof is inconclusive: {cause}", cause=error)
-    except KeyboardInterrupt:
-        warn(msg("proof.interrupted", "the group is protected; only its proof was interrupted"))
-        raise
-    if problem and not plan.options.method:
-        warn(problem)
-        return ""
-    return problem
-
-
-def _prove(plan: ProofPlan, timeout: float) -> str:
-    """Return why the group is not proven, or ""."""
-    monitor, method, group = plan.monitor, plan.options.method, plan.monitor.metadata.group
-    if cause := run_with_client(lambda cluster: workflow.wait_for_answer(cluster, monitor, timeout)):
-        return msg(
-            "proof.answer_changed",
-            "the check of the proof fails on the Active ({cause}); test the application at its virtual IP, and if only "
-            "the page has changed, run 'hasys protect --group {group} --url URL'",
-            cause=cause, group=group,
-        )  # fmt: skip
-    sync_timeout = timeout if method else REDUNDANCY_TIMEOUT_SECONDS
-    if not (node := run_with_client(lambda cluster: workflow.wait_for_standby(cluster, group, sync_timeout))):
-        if monitor.spec.proof.automatic:
-            return msg(
-                "proof.deferred",
-                "the proof runs by itself once a Standby is in sync; 'hasys status {group}' shows the result",
-                group=group,
-            )  # fmt: skip
-        return _advise_switchover(group)
-    if method != SWITCHOVER and not plan.drill_obstacle:
-        print_message(msg("proof.drilling", "proving {group} on {node} with a drill", group=group, node=node))
-        result = run_with_client(lambda cluster: workflow.prove_by_drill(cluster, monitor, node, timeout))
-    elif method == SWITCHOVER or _agrees_to_switchover(plan.options, node):
-        print_message(msg("proof.moving", "proving {group} with a switchover to {node}", group=group, node=node))
-        result = run_with_client(
-            lambda cluster: workflow.prove_by_switchover(cluster, monitor, node, timeout, print_message)
-        )
-    else:
-        return _advise_switchover(group)
-    cause = get_prose(result, "trouble")
-    if result.outcome == ProofOutcome.PASSED:
-        print_message(concat(msg("proof.passed", "The proof passed on {node}.", node=node), " ", plan.coverage))
-        return ""
-    if result.outcome == ProofOutcome.FAILED:
-        return msg("proof.failed_on", "the proof on {node} failed: {cause}", node=node, cause=cause)
-    summary = msg("proof.inconclusive_on", "the proof on {node} is inconclusive: {cause}", node=node, cause=cause)
-    return concat(summary, "\n", _advise_switchover(group))
-
-
-def _agrees_to_switchover(options: ProofOptions, node: str) -> bool:
-    question = msg(
-        "proof.confirm_switchover",
-        "Prove it now with a switchover to {node}? Clients are disconnected briefly.",
-        node=node,
-    )
-    with suppress(click.Abort):
-        return options.may_ask and proposal.can_prompt() and click.confirm(translate(question), default=False)
-    return False
-
-
-def _advise_switchover(group: str) -> str:
-    return msg(
-        "proof.advise_switchover", "{group} is not proven; at a quiet time, run 'hasys switchover {group}'", group=group
-    )

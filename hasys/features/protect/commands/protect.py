@@ -23,10 +23,11 @@ from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.output_translation import translate
 from hasys.cli.renamed_options import renamed_option
 from hasys.cli.site_address_option import site_address_option
-from hasys.features.protect.commands import addition, flow, jobs, later_proof, proposal, selection
+from hasys.features.protect.commands import addition, flow, jobs, proposal, selection
 from hasys.features.protect.commands.directory_checks import with_directory_obstacles
-from hasys.features.protect.commands.proof import ProofOptions, proof_options
+from hasys.features.protect.commands.proof import proof_options
 from hasys.features.protect.commands.request import Request
+from hasys.features.protect.commands.terminal import create_session
 from hasys.features.protect.steps.services import inspection
 from hasys.features.protect.steps.services.application_paths import HOMES
 from hasys.features.protect.steps.services.candidates import list_candidates
@@ -39,6 +40,8 @@ from hasys.features.protect.steps.services.module_choice import (
 )
 from hasys.features.protect.workflow import protect as workflow
 from hasys.features.protect.workflow import service_manifest
+from hasys.features.protect.workflow.jobs import split_jobs
+from hasys.features.protect.workflow.procedures.verification import ProofOptions
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.compose import LAYER_PATH
@@ -173,15 +176,13 @@ def protect(
         return
     if out is not None and out.exists():
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --save-to", path=out))
-    proof_settings = ProofOptions(url, proof or "", may_ask=not yes)
+    session, proof_settings = create_session(timeout, dry_run=dry_run, yes=yes), ProofOptions(url, proof or "")
     with report_proposal(output, expect, dry_run=dry_run) as report:
         describes_new_group = any((address, elsewhere, display_name, nodes, settings, out))
         if group and not describes_new_group and (merged or addition.group_exists(group)):
             skipped = _resolve_skipped(skipped)
-            later_proof.change_and_prove(
-                addition.Addition(
-                    group, unit, added, skipped, sorted(set(merged)), dry_run, force, yes, timeout, report
-                ),
+            addition.change_group(
+                addition.Addition(group, unit, added, skipped, sorted(set(merged)), force, session, report),
                 proof_settings,
             )
             return
@@ -191,13 +192,13 @@ def protect(
                     "group_change.merge_usage", "--merge needs --group, and no option for a new group such as --address"
                 )
             )
-        is_scripted = selection.is_scripted_service(jobs.split_jobs(unit)[0], asks=not (yes or dry_run))
+        is_scripted = selection.is_scripted_service(split_jobs(unit)[0], asks=not (yes or dry_run))
         skipped = _resolve_skipped(skipped, prefers_paths=is_scripted)
         _require_paths(added, skipped)
         # Scripts rely on any file to rule out the module, even that of a job.
         names_files = not settings and any(map(os.path.isfile, _only_paths((*added, *skipped))))
         unit, added, added_jobs = jobs.separate_added_jobs(unit, added)
-        skipped, skipped_jobs = jobs.split_jobs(skipped)
+        skipped, skipped_jobs = split_jobs(skipped)
         allows_module = not (no_module or added or _only_paths(skipped) or (is_scripted and names_files))
         is_alone = is_scripted or bool(settings)
         if not unit:
@@ -221,10 +222,8 @@ def protect(
             virtual_ip,
             elsewhere,
             out,
-            dry_run,
             force,
-            yes,
-            timeout,
+            session,
             display_name,
             report,
             skipped,

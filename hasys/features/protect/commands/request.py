@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from hasys.cli.commands.module.proposal_report import ProposalReport
-from hasys.features.protect.commands.proof import ProofOptions
+from hasys.features.protect.workflow.procedures.session import Session
+from hasys.features.protect.workflow.procedures.verification import ProofOptions
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import ServiceProfile
 from hasys.workflows.per_site_virtual_ips import VirtualAddress
@@ -23,10 +24,8 @@ class Request:
     address: VirtualAddress | None
     site_addresses: Sequence[str]
     out: Path | None
-    dry_run: bool
     force: bool
-    yes: bool
-    timeout: float
+    session: Session
     display_name: str
     report: ProposalReport
     skipped: Sequence[str] = ()

@@ -33,6 +33,11 @@ GATING_STEPS = ("service take-jobs", "service install-jobs")
 """The steps that would turn the jobs off again if they ended after a release."""
 
 
+def split_jobs(words: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the words that name no job, and those that do."""
+    return [word for word in words if not names.is_job_name(word)], [word for word in words if names.is_job_name(word)]
+
+
 def build_resource(group: str, objects: Sequence[pb.Object], plan: JobPlan, without: Collection[str] = ()) -> pb.Object:
     """Return the ScheduledJobs among a group's objects, or a new one, extended by a plan.
 

@@ -37,6 +37,6 @@ def test_file_of_a_job_rules_out_the_module(
     inspect: Mock, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, options: str, expected: bool
 ) -> None:
     (tmp_path / "report").touch()
-    monkeypatch.setattr("hasys.features.protect.commands.jobs.is_job_name", lambda name: name.endswith("/report"))
+    monkeypatch.setattr("hasys.model.scheduled_jobs.is_job_name", lambda name: name.endswith("/report"))
     assert CliRunner().invoke(command.protect, f"nginx {options} --dry-run").exit_code == 0
     assert inspect.call_args.kwargs["allows_module"] is expected

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import random
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from hasys.api.schema.kinds import Ref
-from hasys.features.protect.commands import removal
 from hasys.features.protect.workflow.group_change import checks
 from hasys.features.protect.workflow.group_change.editor import GroupEditor
 from hasys.features.protect.workflow.group_change.transition import GroupChange, find_wrongly_in_sync
+from hasys.features.protect.workflow.procedures import removal
 from hasys.features.protect.workflow.protect import load_manifest
 from hasys.features.protect.workflow.service_manifest import render_manifest, render_parts
 from hasys.model.errors import Refused
@@ -69,14 +69,15 @@ def test_removed_unit_takes_its_monitor_along_and_keeps_the_order_of_the_others(
 
 
 @pytest.mark.parametrize(("unit", "is_deleted"), [("web.service", True), ("php.service", False)])
-def test_proof_leaves_only_with_the_unit_that_answers_its_request(unit: str, is_deleted: bool, capsys) -> None:
+def test_proof_leaves_only_with_the_unit_that_answers_its_request(unit: str, is_deleted: bool) -> None:
     spec = {"http": {"url": "https://shop.example/"}, "proof": {"reaches": ["php.service", "web.service"]}}
     proof = pb.Object(monitor={"metadata": {"name": "web-proof", "group": "web"}, "spec": spec})
     before = merged_stack() | layouts.layout_of([proof])
     after = removal._remove(before, "web", [unit], [])
     assert (Ref("Monitor", "web", "web-proof") not in after) == is_deleted
-    removal._warn(GroupChange("web", "n1", before, after), [unit])
-    assert ("'hasys protect --group web --proof drill'" in capsys.readouterr().err) == is_deleted
+    warnings: list[str] = []
+    removal._warn(Mock(on_warning=warnings.append), GroupChange("web", "n1", before, after), [unit])
+    assert ("'hasys protect --group web --proof drill'" in "".join(warnings)) == is_deleted
 
 
 def test_outer_directory_replaces_an_inner_one_and_excludes_the_same_files() -> None:

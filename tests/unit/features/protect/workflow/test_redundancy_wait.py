@@ -1,11 +1,11 @@
 """The verdict with which ``hasys protect`` ends."""
 
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from hasys.api.schema.prose_fields import set_prose
-from hasys.features.protect.commands import flow
+from hasys.features.protect.workflow.procedures.verification import report_redundancy
 from hasys.features.protect.workflow.protect import wait_for_redundancy
 from hasys.model.coded_messages import concat, msg
 from hasys.model.message_codes import Reason, ReasonKind
@@ -80,14 +80,12 @@ async def test_links_to_a_followed_group_need_no_report(
         (msg("placement.voters_unreachable", "{names} unreachable", names="w"), "protect.not_redundant_yet"),
     ],
 )
-def test_verdict_does_not_promise_redundancy_that_the_voters_cannot_give(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], detail: str, code: str
-) -> None:
+def test_verdict_does_not_promise_redundancy_that_the_voters_cannot_give(detail: str, code: str) -> None:
     reason = msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node="n1")
     kind = ReasonKind.VOTERS_UNREACHABLE if detail else ReasonKind.NEEDED_FOR_MAJORITY
-    monkeypatch.setattr(flow, "run_with_client", lambda _: (concat(reason, detail), Reason(kind)))
-    flow.report_redundancy("shop")
-    assert has_message(capsys.readouterr().out, code)
+    lines: list[str] = []
+    report_redundancy(Mock(run=lambda _: (concat(reason, detail), Reason(kind)), on_progress=lines.append), "shop")
+    assert has_message("".join(lines), code)
 
 
 @pytest.mark.parametrize(

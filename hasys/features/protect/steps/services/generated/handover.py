@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 
 from hasys.config.state import records
 from hasys.features.protect.steps.services.generated import start_lines
@@ -13,8 +14,10 @@ from hasys.features.protect.steps.services.generated.project_unit import read_di
 from hasys.features.protect.steps.services.generated.running_programs import list_wrappers
 from hasys.features.protect.steps.services.generated.unit_files import (
     ORIGIN_DIR,
+    GeneratedUnit,
     Origin,
     environment_file,
+    install,
     read_origin,
     read_unit,
     save_origin,
@@ -105,6 +108,19 @@ def hand_back(unit: str, *, is_holder: bool) -> list[str]:
         _run_until_reboot(unit, text, restored[0])
     discard(unit)
     return warnings
+
+
+@contextmanager
+def installing(units: Sequence[GeneratedUnit]) -> Iterator[None]:
+    """Write the units, and remove them again if the block fails. The block must not stop their programs."""
+    try:
+        for item in units:
+            install(item)
+        yield
+    except BaseException:
+        for item in units:
+            discard(item.unit)
+        raise
 
 
 def discard(unit: str) -> None:

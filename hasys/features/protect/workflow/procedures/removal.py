@@ -1,4 +1,4 @@
-"""The steps of ``hasys unprotect`` for some parts of a group."""
+"""Remove some parts from a group: check, report the plan, confirm, and change the group."""
 
 from __future__ import annotations
 
@@ -10,15 +10,11 @@ from hasys.api.schema.kinds.scheduled_jobs import list_sources
 from hasys.api.schema.local_paths import add_local_paths
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.node_steps import group_change_steps, service_steps
-from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.confirmation import confirm
-from hasys.cli.output.printing import print_message
-from hasys.cli.output_translation import warn
-from hasys.features.protect.commands.jobs import split_jobs
 from hasys.features.protect.workflow.group_change import checks, effects, execution
 from hasys.features.protect.workflow.group_change.editor import GroupEditor
 from hasys.features.protect.workflow.group_change.transition import GroupChange, holder_of
-from hasys.features.protect.workflow.jobs import remove_jobs
+from hasys.features.protect.workflow.jobs import remove_jobs, split_jobs
+from hasys.features.protect.workflow.procedures.session import Session
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import NotFound, Refused
 from hasys.model.scheduled_jobs import source_of
@@ -29,25 +25,25 @@ from hasys.workflows.installation.rollback import SERVICE_KINDS
 from hasys.workflows.node_calls import call_step
 
 
-def remove_parts(
-    group: str, names: Sequence[str], paths: Sequence[str], timeout: float, *, dry_run: bool, yes: bool
-) -> None:
+def remove_parts(session: Session, group: str, names: Sequence[str], paths: Sequence[str]) -> None:
     """Return units and jobs to the node that has the data, and stop replicating paths."""
     (names, timers), (paths, files) = split_jobs(names), split_jobs(paths)
     if relative := [path for path in paths if not posixpath.isabs(path)]:
         raise Refused(
             msg("group_change.relative_path", "--path needs an absolute path, not {path!r}", path=relative[0])
         )
-    stored = run_with_client(lambda cluster: checks.fetch_changeable(cluster, group))
+    stored = session.run(lambda cluster: checks.fetch_changeable(cluster, group))
     before = layouts.layout_of(stored.values())
     units, paths = [_find_unit(before, group, name) for name in names], sorted(set(map(posixpath.normpath, paths)))
     change = GroupChange(group, holder_of(stored, group), before, _remove(before, group, units, paths))
-    run_with_client(lambda cluster: checks.check_change(cluster, change))
-    change.sockets = {unit: _read_sockets(change.holder, unit) for unit in layouts.added_units(change.after, before)}
-    _check_remaining_paths(change, units, paths)
+    session.run(lambda cluster: checks.check_change(cluster, change))
+    change.sockets = {
+        unit: _read_sockets(session, change.holder, unit) for unit in layouts.added_units(change.after, before)
+    }
+    _check_remaining_paths(session, change, units, paths)
     if jobs := timers + files:
-        _check_jobs(change, jobs)
-        print_message(
+        _check_jobs(session, change, jobs)
+        session.on_progress(
             msg(
                 "group_change.plan_jobs_removed",
                 "{names} will run only on {node}, wherever the group runs.",
@@ -56,19 +52,17 @@ def remove_parts(
             )
         )
     for line in effects.describe_effects(change, stored):
-        print_message(line)
-    _warn(change, units)
-    if dry_run:
+        session.on_progress(line)
+    _warn(session, change, units)
+    if not session.is_confirmed(default=False):
         return
-    if not yes:
-        confirm(default=False)
-    run_with_client(lambda cluster: execution.execute_change(cluster, change, timeout, print_message))
+    session.run(lambda cluster: execution.execute_change(cluster, change, session.timeout, session.on_progress))
     if jobs:
-        run_with_client(lambda cluster: remove_jobs(cluster, group, change.holder, jobs, timeout))
-    print_message(msg("group_change.done", "Group {group} was changed.", group=group))
+        session.run(lambda cluster: remove_jobs(cluster, group, change.holder, jobs, session.timeout))
+    session.on_progress(msg("group_change.done", "Group {group} was changed.", group=group))
 
 
-def _check_jobs(change: GroupChange, jobs: Sequence[str]) -> None:
+def _check_jobs(session: Session, change: GroupChange, jobs: Sequence[str]) -> None:
     """Refuse an unknown job, and an unreachable node, on which the job would still follow the group."""
     resources = [obj.scheduled_jobs for obj in change.before.values()]
     known = {source_of(name) for item in resources for name in (*list_sources(item), *item.spec.ignored)}
@@ -81,7 +75,7 @@ def _check_jobs(change: GroupChange, jobs: Sequence[str]) -> None:
                 name=unknown[0],
             )
         )
-    run_with_client(lambda cluster: checks.check_reachable(cluster, change))
+    session.run(lambda cluster: checks.check_reachable(cluster, change))
 
 
 def _find_unit(layout: Layout, group: str, name: str) -> str:
@@ -133,15 +127,15 @@ def _is_orphaned_proof(spec: mpb.MonitorSpec, before: Layout, after: Layout, uni
     return spec.service.unit in units or any(getattr(other, kind) == getattr(spec, kind) for other in removed)
 
 
-def _read_sockets(node: str, unit: str) -> tuple[str, ...]:
-    return tuple(run_with_client(lambda cluster: call_step(cluster, node, service_steps.sockets(unit))))
+def _read_sockets(session: Session, node: str, unit: str) -> tuple[str, ...]:
+    return tuple(session.run(lambda cluster: call_step(cluster, node, service_steps.sockets(unit))))
 
 
-def _check_remaining_paths(change: GroupChange, units: Sequence[str], paths: Sequence[str]) -> None:
+def _check_remaining_paths(session: Session, change: GroupChange, units: Sequence[str], paths: Sequence[str]) -> None:
     """Refuse to leave a unit's data in the group, which takes it away at its next stop."""
     remaining = layouts.mount_points(change.after)
     step = group_change_steps.find_written(list(change.sockets), remaining)
-    if units and (used := run_with_client(lambda cluster: call_step(cluster, change.holder, step))):
+    if units and (used := session.run(lambda cluster: call_step(cluster, change.holder, step))):
         options = [*(f"--unit={unit}" for unit in units), *(f"--path={path}" for path in (*paths, *used))]
         problem = msg(
             "group_change.unit_uses_path",
@@ -154,9 +148,9 @@ def _check_remaining_paths(change: GroupChange, units: Sequence[str], paths: Seq
         )
 
 
-def _warn(change: GroupChange, units: Sequence[str]) -> None:
+def _warn(session: Session, change: GroupChange, units: Sequence[str]) -> None:
     if units and (paths := layouts.mount_points(change.after)):
-        warn(
+        session.on_warning(
             msg(
                 "group_change.paths_remain",
                 "{paths} will stay in the group, and be read-only on a Standby; add --path for any that {names} writes",
@@ -165,7 +159,7 @@ def _warn(change: GroupChange, units: Sequence[str]) -> None:
             )
         )
     if any(ref not in change.after and obj.monitor.spec.HasField("proof") for ref, obj in change.before.items()):
-        warn(
+        session.on_warning(
             msg(
                 "group_change.proof_deleted",
                 "the proof checks a unit that leaves the group, and will be deleted; to prove the rest afterwards, "
@@ -175,7 +169,7 @@ def _warn(change: GroupChange, units: Sequence[str]) -> None:
         )
     databases = layouts.databases(change.before).items()
     if any(ref not in change.after and spec.HasField("backup") for ref, spec in databases):
-        warn(
+        session.on_warning(
             msg(
                 "unprotect.plan_backups", "hasys will stop archiving the WAL and taking backups; the repository is kept"
             )

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.output_translation import warn
-from hasys.features.protect.workflow import protect as workflow
+from hasys.features.protect.workflow.procedures.session import Session
+from hasys.features.protect.workflow.protect import check_not_protected, roll_back
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.service_protection import ServiceProfile
@@ -15,11 +14,11 @@ from hasys.util.cancellation import finish_despite_cancellation
 from hasys.workflows.tracking import Superseded
 
 
-def apply_or_roll_back(profile: ServiceProfile, group: str, timeout: float, apply: Callable[[], None]) -> None:
+def apply_or_roll_back(session: Session, profile: ServiceProfile, group: str, apply: Callable[[], None]) -> None:
     """Call ``apply``. If it fails or is interrupted, return the service to systemd."""
     # The prompt may have waited for long, and a rollback must not delete a group that another user has created since.
     for name in profile.units:
-        run_with_client(partial(workflow.check_not_protected, unit=name, group=group))
+        session.run(partial(check_not_protected, unit=name, group=group))
     unit = ", ".join(profile.units)
     try:
         apply()
@@ -27,10 +26,10 @@ def apply_or_roll_back(profile: ServiceProfile, group: str, timeout: float, appl
         raise
     except (HasysError, OSError, KeyboardInterrupt) as error:
         cause = str(error) or msg("protect.interrupted", "interrupted")
-        warn(msg("protect.rolling_back", "returning {unit} to systemd", unit=unit))
+        session.on_warning(msg("protect.rolling_back", "returning {unit} to systemd", unit=unit))
         try:
-            node = run_with_client(
-                lambda cluster: finish_despite_cancellation(workflow.roll_back(cluster, profile, group, timeout))
+            node = session.run(
+                lambda cluster: finish_despite_cancellation(roll_back(cluster, profile, group, session.timeout))
             )
         except HasysError as failure:
             raise Refused(

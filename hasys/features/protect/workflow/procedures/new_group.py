@@ -1,0 +1,85 @@
+"""Create a group: confirm, prepare the Standbys, take the service over or roll back, and prove the result."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from hasys.features.protect.workflow.jobs import add_jobs, wait_for_runs
+from hasys.features.protect.workflow.procedures.rollback import apply_or_roll_back
+from hasys.features.protect.workflow.procedures.session import Session
+from hasys.features.protect.workflow.procedures.standbys import Standbys
+from hasys.features.protect.workflow.procedures.verification import ProofPlan, verify
+from hasys.features.protect.workflow.protect import ProtectPlan, execute_protect
+from hasys.model.scheduled_jobs import JobPlan
+from hasys.model.service_protection import Listener, ServiceProfile
+from hasys.workflows.installation.modules import InstallPlan, execute_install
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
+
+
+@dataclass(frozen=True, slots=True)
+class NewGroup:
+    """The parts of a proposal that do not depend on whether a module is used."""
+
+    name: str
+    profile: ServiceProfile
+    address: VirtualAddress | None
+    jobs: JobPlan
+    standbys: Standbys
+    proof: ProofPlan | None
+    save_manifest: Callable[[], None]
+    """Is called before the first change, and also in a dry run."""
+
+
+def create_from_inspection(
+    session: Session, group: NewGroup, plan: ProtectPlan, is_listening: Callable[[Listener, str], bool]
+) -> None:
+    """Create a group without a module. ``is_listening`` is that of :func:`execute_protect`."""
+
+    def take_over() -> None:
+        session.run(lambda cluster: execute_protect(cluster, plan, session.timeout, is_listening, session.on_progress))
+
+    if _is_confirmed(session, group):
+        group.standbys.prepare(session)
+        apply_or_roll_back(session, group.profile, group.name, take_over)
+        verify(session, group.name, group.proof, group.address)
+
+
+def create_from_module(
+    session: Session,
+    group: NewGroup,
+    plan: InstallPlan,
+    plan_again: Callable[[], InstallPlan] | None,
+    on_installed: Callable[[InstallPlan], None],
+) -> None:
+    """Install a module. ``plan_again`` replaces a provisional plan once the Standbys have what they lacked."""
+    if not _is_confirmed(session, group):
+        return
+    group.standbys.prepare(session)
+    if plan_again is not None:
+        shown, plan = plan.warnings, plan_again()
+        for line in (line for line in plan.warnings if line not in shown):
+            session.on_warning(line)
+    if plan.values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
+        _install(session, group, plan)
+    else:
+        apply_or_roll_back(session, group.profile, group.name, lambda: _install(session, group, plan))
+    on_installed(plan)
+    verify(session, group.name, group.proof, group.address)
+
+
+def _is_confirmed(session: Session, group: NewGroup) -> bool:
+    is_confirmed = session.is_confirmed(default=True)
+    group.save_manifest()
+    return is_confirmed
+
+
+def _install(session: Session, group: NewGroup, plan: InstallPlan) -> None:
+    source, timeout, on_progress, on_warning = plan.nodes[0], session.timeout, session.on_progress, session.on_warning
+    session.run(lambda cluster: wait_for_runs(cluster, group.name, source, group.jobs, on_progress))
+    session.run(
+        lambda cluster: execute_install(
+            cluster, plan, timeout, dry_run_first=False, on_progress=on_progress, on_warning=on_warning
+        )
+    )
+    session.run(lambda cluster: add_jobs(cluster, group.name, source, group.jobs, timeout, on_warning))

@@ -1,0 +1,152 @@
+"""Prove a running group, and report whether it is redundant."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hasys.api.schema.proofs import ProofOutcome
+from hasys.api.schema.prose_fields import get_prose
+from hasys.features.protect.workflow import proof
+from hasys.features.protect.workflow.procedures.session import Session
+from hasys.features.protect.workflow.protect import REDUNDANCY_TIMEOUT_SECONDS, wait_for_redundancy
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import HasysError, Refused
+from hasys.model.message_codes import ReasonKind
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
+
+DRILL, SWITCHOVER, NONE = "drill", "switchover", "none"
+
+
+@dataclass(frozen=True, slots=True)
+class ProofOptions:
+    """The options ``--url`` and ``--proof``, which are empty unless the user has given them."""
+
+    url: str = ""
+    method: str = ""
+
+    @property
+    def is_requested(self) -> bool:
+        return bool(self.url or self.method)
+
+
+@dataclass(frozen=True, slots=True)
+class ProofPlan:
+    """How a group will be proven."""
+
+    monitor: pb.Monitor
+    options: ProofOptions
+    coverage: str
+    """The sentences that say what a pass shows."""
+    drill_obstacle: str = ""
+
+
+def verify(session: Session, group: str, plan: ProofPlan | None, new_address: VirtualAddress | None = None) -> None:
+    """End a procedure. The group stays protected even if a proof that the user has asked for raises ``Refused``."""
+    error = _run_proof(session, plan)
+    report_redundancy(session, group)
+    if new_address is not None:
+        session.on_progress(msg("protect.client_address", "Point the clients at {address}.", address=new_address.ip))
+    if error:
+        raise Refused(error)
+
+
+def report_redundancy(session: Session, group: str) -> None:
+    """Wait briefly for a new group to become redundant, and report the result."""
+    reason, typed = session.run(lambda cluster: wait_for_redundancy(cluster, group))
+    if typed.kind == ReasonKind.NEEDED_FOR_MAJORITY:
+        session.on_progress(
+            msg(
+                "protect.manual_failover",
+                "Group {group} is running, but will not fail over automatically. If its server fails, run "
+                "'hasys recover' on the Standby. To make the failover automatic, see 'hasys help two-servers'.",
+                group=group,
+            )
+        )
+    elif reason:
+        session.on_progress(
+            msg(
+                "protect.not_redundant_yet",
+                "Group {group} is running, but is not redundant yet ({reason}). See 'hasys status {group}'.",
+                group=group,
+                reason=reason,
+            )
+        )
+    else:
+        session.on_progress(msg("protect.redundant", "Group {group} is running and redundant.", group=group))
+
+
+def _run_proof(session: Session, plan: ProofPlan | None) -> str:
+    """Prove the running group, and report the result.
+
+    Return the error with which the command must end, or "". Only a proof that the user has asked for can be an error.
+    """
+    if plan is None:
+        return ""
+    try:
+        session.run(lambda cluster: cluster.apply([pb.Object(monitor=plan.monitor)]))
+        problem = "" if plan.options.method == NONE else _prove(session, plan)
+    except HasysError as error:
+        problem = msg("proof.inconclusive", "the proof is inconclusive: {cause}", cause=error)
+    except KeyboardInterrupt:
+        session.on_warning(msg("proof.interrupted", "the group is protected; only its proof was interrupted"))
+        raise
+    if problem and not plan.options.method:
+        session.on_warning(problem)
+        return ""
+    return problem
+
+
+def _prove(session: Session, plan: ProofPlan) -> str:
+    """Return why the group is not proven, or ""."""
+    monitor, method, group = plan.monitor, plan.options.method, plan.monitor.metadata.group
+    timeout = session.timeout
+    if cause := session.run(lambda cluster: proof.wait_for_answer(cluster, monitor, timeout)):
+        return msg(
+            "proof.answer_changed",
+            "the check of the proof fails on the Active ({cause}); test the application at its virtual IP, and if only "
+            "the page has changed, run 'hasys protect --group {group} --url URL'",
+            cause=cause, group=group,
+        )  # fmt: skip
+    sync_timeout = timeout if method else REDUNDANCY_TIMEOUT_SECONDS
+    if not (node := session.run(lambda cluster: proof.wait_for_standby(cluster, group, sync_timeout))):
+        if monitor.spec.proof.automatic:
+            return msg(
+                "proof.deferred",
+                "the proof runs by itself once a Standby is in sync; 'hasys status {group}' shows the result",
+                group=group,
+            )  # fmt: skip
+        return _advise_switchover(group)
+    if method != SWITCHOVER and not plan.drill_obstacle:
+        session.on_progress(msg("proof.drilling", "proving {group} on {node} with a drill", group=group, node=node))
+        result = session.run(lambda cluster: proof.prove_by_drill(cluster, monitor, node, timeout))
+    elif method == SWITCHOVER or _agrees_to_switchover(session, node):
+        session.on_progress(msg("proof.moving", "proving {group} with a switchover to {node}", group=group, node=node))
+        result = session.run(
+            lambda cluster: proof.prove_by_switchover(cluster, monitor, node, timeout, session.on_progress)
+        )
+    else:
+        return _advise_switchover(group)
+    cause = get_prose(result, "trouble")
+    if result.outcome == ProofOutcome.PASSED:
+        session.on_progress(concat(msg("proof.passed", "The proof passed on {node}.", node=node), " ", plan.coverage))
+        return ""
+    if result.outcome == ProofOutcome.FAILED:
+        return msg("proof.failed_on", "the proof on {node} failed: {cause}", node=node, cause=cause)
+    summary = msg("proof.inconclusive_on", "the proof on {node} is inconclusive: {cause}", node=node, cause=cause)
+    return concat(summary, "\n", _advise_switchover(group))
+
+
+def _agrees_to_switchover(session: Session, node: str) -> bool:
+    question = msg(
+        "proof.confirm_switchover",
+        "Prove it now with a switchover to {node}? Clients are disconnected briefly.",
+        node=node,
+    )
+    return not session.yes and session.ask(question)
+
+
+def _advise_switchover(group: str) -> str:
+    return msg(
+        "proof.advise_switchover", "{group} is not proven; at a quiet time, run 'hasys switchover {group}'", group=group
+    )
