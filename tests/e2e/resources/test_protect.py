@@ -103,7 +103,7 @@ def test_failed_attempts_leave_the_service_running_and_the_other_node_untouched(
     refusal = notes.hasys("n1", notes.protect, fails=True)
     assert "/etc/default/notes:1" in refusal
     assert "n2: sleep is not part of notes.service" in refusal
-    assert "n2: /opt/notes.py is missing" in refusal
+    assert "Changes to n2, to match n1: - copy /opt/notes.py" in refusal
 
     assert "runs on n1 again" in notes.hasys("n1", f"{notes.protect} --force --timeout 15s", fails=True)
     assert notes.add(own_address, "two") == ["one", "two"]
