@@ -5,14 +5,15 @@ from __future__ import annotations
 import json
 import random
 
-from hasys.directories.clone.change_set import ChangeSet
-from hasys.directories.protocol.storage_interfaces import EXTENT_BYTES, RESYNC_PAGE_BYTES
+# The sizes are those that the module has, because the import of the simulation shrinks them for all later imports.
+from hasys.directories.clone.change_set import EXTENT_BYTES, RESYNC_PAGE_BYTES, ChangeSet
 
 
 def test_written_pages_reach_the_clone_process_exactly() -> None:
     rng, received, expected = random.Random(1), ChangeSet(100), set[int]()
     for _ in range(40):
-        offset, size = rng.randrange(1, 20) * EXTENT_BYTES + rng.randrange(-50_000, 50_000), rng.randrange(1, 30_000)
+        offset = rng.randrange(4, 20) * EXTENT_BYTES + rng.randrange(-12 * RESYNC_PAGE_BYTES, 12 * RESYNC_PAGE_BYTES)
+        size = rng.randrange(1, 8 * RESYNC_PAGE_BYTES)
         expected.update(range(offset // RESYNC_PAGE_BYTES, (offset + size - 1) // RESYNC_PAGE_BYTES + 1))
         sent = ChangeSet(100)
         sent.add_range(8, offset, size)
