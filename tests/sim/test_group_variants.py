@@ -61,8 +61,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Simulat
         monkeypatch.setattr(name, replacement)
     members = tuple(replace(member, addresses=("198.51.100.5",)) if member.site else member for member in MEMBERS)
     monkeypatch.setattr("tests.support.cli.simulated_cluster.MEMBERS", members)
-    monkeypatch.setattr("tests.support.cli.simulated_cluster._Engine.stores", members)
-    with simulated_cluster() as cluster:
+    with simulated_cluster(members) as cluster:
         yield cluster
 
 

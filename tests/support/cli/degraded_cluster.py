@@ -7,6 +7,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.model import event_catalog
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english
 
 NODE_A, NODE_B, WITNESS = "plant-a-server-01", "plant-a-server-02", "plant-a-witness"
@@ -169,3 +170,9 @@ def failed_group() -> pb.Group:
     stored.status.phase, stored.status.reason = "Failed", f"web-app failed on {NODE_B}: {FAILURE_MESSAGE}"
     stored.status.assignment.node, stored.status.assignment.epoch = NODE_B, 2
     return stored
+
+
+def load_into(store: SimulatedCluster) -> None:
+    """Give an idle cluster the events, the operations, the failed group and the status."""
+    store.put(*failover_events(), *operations(), failed_group())
+    store.give_status(view())

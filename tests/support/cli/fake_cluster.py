@@ -13,6 +13,7 @@ from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.samples import contract_view, web_group, web_ip
 
 
 @dataclass
@@ -191,44 +192,6 @@ def modified(message: pb.Group | pb.VirtualIP) -> Callable[[FakeCluster], Sequen
 def deleted(message: pb.Group | pb.VirtualIP) -> Callable[[FakeCluster], Sequence[api.Change]]:
     """Return a change that reports the deletion of the object."""
     return lambda _: [api.Change(type=api.WatchResponse.DELETED, object=wrap(message))]
-
-
-def web_group(phase: str = "Running", reason: str = "") -> pb.Group:
-    """Return the example group of the public contract, assigned to n1."""
-    group = pb.Group()
-    group.metadata.name = "web"
-    group.spec.nodes.add(name="n1", priority=100)
-    group.spec.nodes.add(name="n2", priority=50)
-    group.status.phase, group.status.reason = phase, reason
-    group.status.assignment.node, group.status.assignment.epoch = "n1", 2
-    return group
-
-
-def web_ip(state: str = "Running", generation: int = 1, observed: int = 1, message: str = "") -> pb.VirtualIP:
-    """Return the example virtual IP of the public contract."""
-    address = pb.VirtualIP()
-    address.metadata.name, address.metadata.group, address.metadata.generation = "web-ip", "web", generation
-    address.spec.address, address.spec.interface.name = "10.77.0.100/24", "eth0"
-    address.status.node, address.status.state, address.status.message = "n1", state, message
-    address.status.observed_generation = observed
-    return address
-
-
-def contract_view() -> api.StatusResponse:
-    """Return the status that the public contract uses as its JSON example."""
-    view = api.StatusResponse()
-    view.cluster.name, view.cluster.leader, view.cluster.term = "demo", "n1", 4
-    view.cluster.quorum, view.cluster.voters, view.cluster.profile = True, 3, "default"
-    view.cluster.failover_bound.FromMilliseconds(1400)
-    node = view.nodes.add(name="n1", role="Voter", state="Ready", version="0.2.0")
-    node.lease.valid, node.lease.epoch = True, 3
-    node.guard.armed, node.guard.watchdog = True, "none"
-    group = view.groups.add(name="web", mode="Mirror", failover_mode="Auto", active="n1", epoch=2, phase="Running")
-    group.failover_bound.FromMilliseconds(1400)
-    group.redundant = True
-    group.nodes["n2"], group.nodes["n1"] = "Standby", "Active"
-    group.resources.add(kind="VirtualIP", name="web-ip", node="n1", state="Running")
-    return view
 
 
 __all__ = ["FakeCluster", "contract_view", "deleted", "modified", "operation_ends", "web_group", "web_ip"]

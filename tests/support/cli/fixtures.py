@@ -11,8 +11,9 @@ from click.testing import CliRunner, Result
 
 from hasys.cli.main import app
 from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.simulated_cluster import PAIR_AND_WITNESS, SimulatedCluster, simulated_cluster
 
-__all__ = ["cluster", "cluster_dir", "hasys", "utc_timezone"]
+__all__ = ["cluster", "cluster_dir", "hasys", "simulated", "store", "utc_timezone"]
 
 Run = Callable[..., Result]
 
@@ -59,3 +60,17 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     fake = FakeCluster()
     monkeypatch.setattr("hasys.cli.cluster_connection.connect", lambda: fake)
     return fake
+
+
+@pytest.fixture
+def simulated() -> Iterator[SimulatedCluster]:
+    """Return the cluster that every command in the test connects to: n1, n2 and the witness w, in virtual time."""
+    with simulated_cluster(PAIR_AND_WITNESS) as running:
+        yield running
+
+
+@pytest.fixture
+def store() -> Iterator[SimulatedCluster]:
+    """Like ``simulated``, but with only the API and the store, which begins without events."""
+    with simulated_cluster(PAIR_AND_WITNESS, is_idle=True) as idle:
+        yield idle

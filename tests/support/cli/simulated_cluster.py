@@ -12,13 +12,17 @@ import signal
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import replace
-from typing import Any
+from typing import Any, TypeVar
 
 import pytest
+from google.protobuf.message import Message
 
 from hasys.api.client import Client
 from hasys.api.client.caller_certificate_identity import ADMIN, Caller
-from hasys.api.server.call_context import CallContext, CommandWriter, service_methods
+from hasys.api.schema.kinds import Ref, unwrap, wrap
+from hasys.api.schema.manifest import load
+from hasys.api.schema.protobuf_time_conversion import now
+from hasys.api.server.call_context import CallContext, CommandWriter, committed_version_or_raise, service_methods
 from hasys.api.server.command_tracker import CommandTracker
 from hasys.api.server.differences_service import DifferencesService
 from hasys.api.server.maintenance_service import MaintenanceService
@@ -29,6 +33,8 @@ from hasys.api.server.stream_limits import StreamLimiter
 from hasys.api.server.what_if_service import WhatIfService
 from hasys.cli.main import app
 from hasys.config import Member
+from hasys.config.member_conversion import member_to_node_spec
+from hasys.model.errors import Unavailable
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.interfaces import EngineStatus
 from hasys.store.leader.assignment_cache import AssignmentCache
@@ -39,8 +45,11 @@ from hasys.store.node_watches import NodeWatches
 from hasys.store.sites.generations import build_next_generation_state
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
+from hasys.util import grpc_event_loop
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
 from tests.support.api.cluster import seed
 from tests.support.cli.simulated_nodes import SimulatedNodes, is_query
 from tests.support.cli.virtual_time import VirtualLoop
@@ -52,8 +61,14 @@ MEMBERS = (
     Member("w", "Witness", ("192.0.2.4",)),
     Member("dr", "Observer", ("192.0.2.5",), site="busan", copies=True),
 )
+PAIR_AND_WITNESS = tuple(member for member in MEMBERS if member.name in ("n1", "n2", "w"))
 START_TIME = 1_900_000_000
 MAX_SECONDS = 400
+SETTLE_SECONDS = 1.0
+"""The time in which the controllers and the nodes finish reacting to a change."""
+_PATIENCE_SECONDS = 1.0
+"""How long the client tries to open a stream. Callers that retry rely on it for their pause."""
+_Request = TypeVar("_Request", bound=Message)
 
 
 class Killed(BaseException):
@@ -142,6 +157,7 @@ class Process(Client):
 
     async def call(self, path: str, request: Any, response: Any, timeout: float, **options: Any) -> Any:
         self._check_alive()
+        self._cluster.note_request(request)
         result = await self._cluster.methods[path].serve(_copy(request), CallContext(Caller(ADMIN, "admin"), None))
         is_heartbeat = isinstance(request, api.TrackCommandRequest) and request in self.steps
         is_check = isinstance(request, api.CreateOperationRequest) and is_query(request.spec.command)
@@ -154,10 +170,17 @@ class Process(Client):
         return result
 
     async def follow(self, path: str, request: Any, *_: Any, **__: Any) -> AsyncGenerator[Any, None]:
-        stream = self._cluster.methods[path].stream(request(), CallContext(Caller(ADMIN, "admin"), None))
+        try:
+            self._cluster.note_request(sent := request())
+        except Unavailable:
+            await asyncio.sleep(_PATIENCE_SECONDS)
+            raise
+        stream = self._cluster.methods[path].stream(sent, CallContext(Caller(ADMIN, "admin"), None))
         async with aclosing(stream):
             async for response in stream:
                 self._check_alive()
+                if self._cluster.stream_error is not None:
+                    raise self._cluster.stream_error
                 yield _copy(response)
 
     def _check_alive(self) -> None:
@@ -165,43 +188,72 @@ class Process(Client):
             raise Killed
 
 
+def _has_status(obj: pb.Object) -> bool:
+    return any(field.name == "status" for field, _ in unwrap(obj).ListFields())
+
+
 def _copy(message: Any) -> Any:
     return type(message).FromString(message.SerializeToString())
 
 
 class SimulatedCluster:
-    """A cluster whose time passes only within :meth:`run` and :meth:`sleep`."""
+    """A cluster whose time passes only within a command and within :meth:`sleep`."""
 
-    def __init__(self, patch: pytest.MonkeyPatch) -> None:
+    def __init__(
+        self, patch: pytest.MonkeyPatch, members: tuple[Member, ...] = MEMBERS, *, is_idle: bool = False
+    ) -> None:
+        """An idle cluster runs neither controllers nor nodes, so its objects stay as the test has written them."""
+        self.requests: list[Message] = []
+        self.before_request: Callable[[Message], None] = lambda request: None
+        """Called before each request leaves the client. It injects a fault by raising an error."""
+        self.stream_error: Exception | None = None
+        """Raised by every open stream in place of its next response."""
+        self._given_status: api.StatusResponse | None = None
         self.patch, self.loop = patch, asyncio.get_running_loop()
         self.machine = machine = ClusterStateMachine()
         self.engine = engine = _Engine(machine, name="w")
-        seed(engine, machine, MEMBERS)
-        self.nodes = nodes = SimulatedNodes(machine, engine, [m.name for m in MEMBERS if m.runs_groups])
-        settings, clock = replace(config(), name="w", members=MEMBERS), self.loop.time
+        engine.stores = members
+        seed(engine, machine, members)
+        self.nodes = nodes = SimulatedNodes(machine, engine, [m.name for m in members if m.runs_groups])
+        settings, clock = replace(config(), name="w", members=members), self.loop.time
         controllers = Controllers(settings, machine, engine, nodes.leases)
         nodes.on_lease_change = controllers.wake
         status = StatusBuilder(settings, machine, engine, nodes.leases, AssignmentCache(machine), controllers, clock)
-        writer, streams, members = (
+        self.status_builder = status
+        writer, streams, registry = (
             CommandWriter(engine, "w"),
             StreamLimiter(),
             MemberRegistry(settings, machine, engine),
         )
         tracker = CommandTracker(machine, writer, lambda: engine.status().leader == "w")
+        self.resources = ResourcesService(
+            machine, WatchHub(machine), NodeWatches(machine), writer, streams, _Metrics(clock)
+        )
         services = {
-            "Resources": ResourcesService(
-                machine, WatchHub(machine), NodeWatches(machine), writer, streams, _Metrics(clock)
-            ),
+            "Resources": self.resources,
             "Operations": OperationsService(machine, writer, tracker),
-            "Status": StatusService(machine, status.fill_status_incrementally, streams),
+            "Status": StatusService(machine, self._fill_status, streams),
             "WhatIf": _WhatIf(machine, status, clock),
             "Differences": DifferencesService(machine, writer, settings.lease_secret),
-            "Maintenance": MaintenanceService(settings, machine, engine, members, writer, lambda: status.view(clock())),
+            "Maintenance": MaintenanceService(
+                settings, machine, engine, registry, writer, lambda: status.view(clock())
+            ),
         }
         self.methods: dict[str, Any] = {
             m.path: m for name, item in services.items() for m in service_methods(item, name)
         }
-        self._tasks = [asyncio.create_task(run()) for run in (controllers.run, tracker.run, nodes.run, self._move_site)]
+        parts = (tracker.run,) if is_idle else (controllers.run, tracker.run, nodes.run, self._move_site)
+        self._tasks = [asyncio.create_task(run()) for run in parts]
+
+    def connect(self) -> Process:
+        """Return a client of the administrator."""
+        return Process(self, lambda process: None)
+
+    async def close(self) -> None:
+        """Stop a cluster that was created on the test's own event loop."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.wait(self._tasks)
 
     def run(self, *arguments: str, after_step: Callable[[Process], None] = lambda process: None) -> Process:
         """Run a command until it exits or dies. ``after_step`` is called before each change is acknowledged."""
@@ -233,6 +285,85 @@ class SimulatedCluster:
             return done.result()
         pytest.fail(f"the command hangs; the groups are {self.machine.list('Group')}")
 
+    def after(self, seconds: float, action: Callable[[], object]) -> None:
+        """Schedule an action, which then takes place during a command."""
+        self.loop.call_later(seconds, action)
+
+    def press_ctrl_c_after(self, seconds: float) -> None:
+        self.after(seconds, grpc_event_loop.interrupt)
+
+    # ------------------------------------------------------------ preparing the state
+    def apply(self, *manifests: str) -> None:
+        """Apply manifests through the API and let the cluster settle. The request is not recorded."""
+        objects = load([("manifest", text) for text in manifests]).objects
+        self.complete(self.connect().apply(objects))
+        self.requests.pop()
+        self.sleep(SETTLE_SECONDS)
+
+    def put(self, *messages: Any) -> None:
+        """Write objects with their statuses to the store, without the validation of the API. Events are recorded."""
+        for obj in map(wrap, messages):
+            if obj.HasField("event"):
+                self.write({"record": obj.event})
+            else:
+                self.write({"put_spec": obj}, *([{"put_status": obj}] if _has_status(obj) else []))
+
+    def write(self, *mutations: dict[str, Any]) -> None:
+        command = store_pb2.Command(time=now(), mutations=mutations)
+        committed_version_or_raise(self.engine.apply_now(command.SerializeToString()).response)
+
+    def add_member(self, member: Member) -> None:
+        self.engine.stores += (member,)
+        self.put(pb.Node(metadata={"name": member.name}, spec=member_to_node_spec(member)))
+        if member.runs_groups:
+            self.nodes.add_server(member.name)
+        self.sleep(SETTLE_SECONDS)
+
+    def give_status(self, status: api.StatusResponse) -> None:
+        """Let the Status service report ``status``, for a state that only a real guard or agent can observe."""
+        self._given_status = status
+
+    def _fill_status(self, response: api.StatusResponse, group: str) -> Iterator[None]:
+        if self._given_status is None:
+            yield from self.status_builder.fill_status_incrementally(response, group)
+        else:
+            response.CopyFrom(self._given_status)
+
+    # ------------------------------------------------------------ requests and faults
+    def note_request(self, request: Message) -> None:
+        self.before_request(request)
+        self.requests.append(_copy(request))
+
+    def sent(self, kind: type[_Request]) -> list[_Request]:
+        """Return the requests of a type that have reached the server."""
+        return [request for request in self.requests if isinstance(request, kind)]
+
+    def fail_requests(self, error: Exception, kind: type[Message] = Message) -> None:
+        """Let the client raise ``error`` for the requests of a type, as it does when it has given up on the servers."""
+
+        def fail(request: Message) -> None:
+            if isinstance(request, kind):
+                raise error
+
+        self.before_request = fail
+
+    # ------------------------------------------------------------ reading the store
+    def get(self, kind: str, name: str, group: str = "") -> Any:
+        """Return a stored object as the message of its kind, or None."""
+        obj = self.machine.get(Ref(kind, group, name))
+        return None if obj is None else unwrap(obj)
+
+    def names(self, kind: str) -> list[str]:
+        return [unwrap(obj).metadata.name for obj in self.machine.list(kind)]
+
+    def operations(self) -> list[pb.Operation]:
+        """Return the stored operations, oldest first."""
+        stored = (obj.operation for obj in self.machine.list("Operation"))
+        return sorted(stored, key=lambda operation: int(operation.metadata.uid.partition("-")[0], 16))
+
+    def status(self) -> api.StatusResponse:
+        return self.complete(self.connect().status())
+
     async def _move_site(self) -> None:
         """Begin the next cluster generation, as the store of the successor does."""
         while True:
@@ -245,12 +376,12 @@ class SimulatedCluster:
 
 
 @contextmanager
-def simulated_cluster() -> Iterator[SimulatedCluster]:
+def simulated_cluster(members: tuple[Member, ...] = MEMBERS, *, is_idle: bool = False) -> Iterator[SimulatedCluster]:
     def die(number: int) -> None:
         raise Killed
 
     async def create() -> SimulatedCluster:
-        return SimulatedCluster(patch)
+        return SimulatedCluster(patch, members, is_idle=is_idle)
 
     previous = signal.signal(signal.SIGHUP, signal.SIG_DFL)  # The tests may run under nohup.
     try:
@@ -261,6 +392,7 @@ def simulated_cluster() -> Iterator[SimulatedCluster]:
             patch.setattr("signal.raise_signal", die)
             patch.setenv("HASYS_DEBUG", "1")
             cluster = runner.run(create())
+            patch.setattr("hasys.cli.cluster_connection.connect", cluster.connect)
             patch.setattr("asyncio.run", cluster.complete)
             patch.setattr("hasys.util.waiting.clock.now", clock)
             patch.setattr("hasys.util.waiting.clock.sleep", cluster.sleep)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from hasys.api.schema.kinds import Ref, copy_object, ref_of, unwrap_resource
 from hasys.api.schema.node_steps.base import parse_command
+from hasys.lease.leader_view_of_guards import NodeFacts
+from hasys.model.farm_names import is_instance
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -50,22 +52,46 @@ class Server:
     steps: dict[str, asyncio.Task[None]] = field(default_factory=dict)
 
 
+class _Leases(FakeLeases):
+    """Leases whose guards admit the clients of every farm instance that runs."""
+
+    def facts(self, now: float) -> Mapping[str, NodeFacts]:
+        return {
+            node: replace(
+                facts,
+                serving=frozenset(
+                    group for group, nodes in self.holding.items() if node in nodes and is_instance(group)
+                ),
+            )
+            for node, facts in super().facts(now).items()
+        }
+
+
 class SimulatedNodes:
     """Start and stop the assigned groups, keep their replicas in sync, and execute operations of type Run."""
 
     def __init__(self, machine: ClusterStateMachine, engine: MemoryEngine, names: Sequence[str]) -> None:
         self.servers = {name: Server() for name in names}
-        self.leases = FakeLeases()
+        self.leases = _Leases()
         self.leases.alive = set(names)
         self.on_lease_change: Callable[[], None] = lambda: None
         self.holders: dict[str, tuple[str, int]] = {}
         """The node and the epoch of each running group."""
         self.starts_fail = False
         self.failing_units: set[str] = set()
+        self.agents_hang = False
+        """Whether the agents neither start nor stop anything, while the guards keep their leases."""
+        self.run_command: Callable[[str, Sequence[str]], pb.RunResult | None] = lambda node, command: None
+        """Returns the result of a command on a node, or None to leave the command to the simulation."""
         self.restores = 0
         self.is_on_volume = False
         self._machine, self._engine, self._changed = machine, engine, asyncio.Event()
         machine.subscribe(lambda index, changes: self._changed.set())
+
+    def add_server(self, name: str) -> None:
+        self.servers[name] = Server()
+        self.leases.alive.add(name)
+        self.on_lease_change()
 
     def cut_power(self, name: str, *, boots: bool = True) -> None:
         """Switch a server off, and by default let it boot again."""
@@ -94,12 +120,18 @@ class SimulatedNodes:
             while True:
                 await self._changed.wait()
                 await asyncio.sleep(0.05)
+                if self.agents_hang:
+                    continue
                 self._changed.clear()
                 for name in {*self.holders, *(obj.group.metadata.name for obj in self._machine.list("Group"))}:
                     self._reconcile(name)
                 for operation in (obj.operation for obj in self._machine.list("Operation")):
                     name, spec = operation.metadata.name, operation.spec
-                    if spec.command and operation.status.state == "Running" and spec.node in self.leases.alive:
+                    if (
+                        (spec.command or spec.type == spec.RestartProcess)
+                        and operation.status.state == "Running"
+                        and spec.node in self.leases.alive
+                    ):
                         steps = self.servers[spec.node].steps
                         steps[name] = steps.get(name) or tasks.create_task(self._execute(name, spec))
 
@@ -176,6 +208,12 @@ class SimulatedNodes:
 
     # ------------------------------------------------------------ operations
     async def _execute(self, name: str, spec: pb.OperationSpec) -> None:
+        if spec.type == spec.RestartProcess:
+            self._report(name, pb.RunResult(outcome="restarted", exited=True))
+            return
+        if (result := self.run_command(spec.node, spec.command)) is not None:
+            self._report(name, result)
+            return
         server, line = self.servers[spec.node], " ".join(spec.command)
         result = pb.RunResult(outcome="exited", exited=True)
         if "worker.service" in line and "service take-over" in line:

@@ -20,7 +20,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.sites import switchover
 from tests.proofs import proves
 from tests.support.cli import virtual_time
-from tests.support.cli.fake_cluster import web_ip
+from tests.support.cli.samples import web_ip
 from tests.support.messages import has_message, pattern
 
 pytestmark = proves("A25")
