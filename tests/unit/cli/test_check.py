@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from hasys.api.schema.kinds import Ref
 from hasys.model.errors import Unavailable
 from hasys.v1 import api_pb2 as api
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import WEB_MANIFEST
+from tests.support.cli.simulated_cluster import START_TIME, SimulatedCluster
+from tests.support.cli.status_output import format_check
 
 PLUGIN_OUTPUT = re.compile(
     r"HASYS (OK|WARNING|CRITICAL|UNKNOWN) - [^|\n]+( \| groups=\d+;;;0;\d+ nodes=\d+;;;0;\d+)?\n"
@@ -18,22 +20,35 @@ PLUGIN_OUTPUT = re.compile(
 
 
 @pytest.fixture
-def view(cluster: FakeCluster) -> api.StatusResponse:
+def view(simulated: SimulatedCluster) -> api.StatusResponse:
     """Return the status of a healthy cluster."""
-    cluster.view.cluster.quorum = True
+    simulated.apply(WEB_MANIFEST)
     for name in ("n1", "n2"):
-        node = cluster.view.nodes.add(name=name, state="Ready")
-        node.certificate_ends.FromDatetime(datetime.now(UTC) + timedelta(days=300))
-    cluster.view.groups.add(name="web", phase="Running", active="n1", redundant=True)
-    return cluster.view
+        with simulated.nodes.editing(Ref("Node", "", name)) as status:
+            status.certificate_ends.FromSeconds(START_TIME + 300 * 86400)
+    return simulated.status()
 
 
-def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
+@pytest.mark.usefixtures("view")
+def test_healthy_cluster_is_ok(hasys: Run) -> None:
     result = hasys("check")
     assert (result.exit_code, result.stdout) == (
         0,
-        "HASYS OK - 1 group running on 2 nodes | groups=1;;;0;1 nodes=2;;;0;2\n",
+        "HASYS OK - 1 group running on 3 nodes | groups=1;;;0;1 nodes=3;;;0;3\n",
     )
+
+
+@pytest.mark.usefixtures("view")
+@pytest.mark.parametrize(("lost", "status", "message"), [(["n2"], 1, "n2 is Lost"), (["n2", "n1"], 2, "n1 is Lost")])
+def test_exit_status_follows_the_loss_of_servers(
+    hasys: Run, simulated: SimulatedCluster, lost: list[str], status: int, message: str
+) -> None:
+    for name in lost:
+        simulated.nodes.cut_power(name, boots=False)
+    simulated.sleep(10)
+    result = hasys("check")
+    assert (result.exit_code, message in result.stdout) == (status, True), result.stdout
+    assert PLUGIN_OUTPUT.fullmatch(result.stdout)
 
 
 @pytest.mark.parametrize(
@@ -62,14 +77,12 @@ def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
         (lambda v: v.groups[0].monitors.add(name="page", node="n1", state="Failed", message="a|b\nc"), 1, "a/b c"),
     ],
 )
-def test_problem_is_reported_in_one_line(
-    hasys: Run, view: api.StatusResponse, change: object, status: int, message: str
-) -> None:
+def test_problem_is_reported_in_one_line(view: api.StatusResponse, change: object, status: int, message: str) -> None:
     assert callable(change)
     change(view)
-    result = hasys("check")
-    assert (result.exit_code, message in result.stdout) == (status, True), result.stdout
-    assert PLUGIN_OUTPUT.fullmatch(result.stdout)
+    exit_status, output = format_check(view)
+    assert (exit_status, message in output) == (status, True), output
+    assert PLUGIN_OUTPUT.fullmatch(output)
 
 
 def _add_remote_replica(view: api.StatusResponse, state: str = "Following", age: int = 0) -> None:
@@ -78,14 +91,14 @@ def _add_remote_replica(view: api.StatusResponse, state: str = "Following", age:
     replica.age.FromSeconds(age)
 
 
-def test_worst_problem_comes_first_and_stopped_group_is_not_a_problem(hasys: Run, view: api.StatusResponse) -> None:
+def test_worst_problem_comes_first_and_stopped_group_is_not_a_problem(view: api.StatusResponse) -> None:
     view.groups.add(name="old", phase="Stopped", stopped=True)
     view.groups[0].phase, view.nodes[1].state = "Blocked", "Lost"
-    assert hasys("check").stdout.startswith("HASYS CRITICAL - web is Blocked; n2 is Lost |")
+    assert format_check(view)[1].startswith("HASYS CRITICAL - web is Blocked; n2 is Lost |")
 
 
-def test_unresponsive_cluster_is_critical(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.connect_error = Unavailable("no leader")
+def test_unresponsive_cluster_is_critical(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.fail_requests(Unavailable("no leader"))
     result = hasys("check")
     assert (result.exit_code, result.stdout[:17]) == (2, "HASYS CRITICAL - ")
     assert PLUGIN_OUTPUT.fullmatch(result.stdout)
