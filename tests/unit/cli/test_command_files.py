@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from pathlib import Path
 
@@ -21,7 +20,8 @@ from hasys.node.file_triggered_operation_runner import (
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.samples import WEB_MANIFEST
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, has_message, pattern, starts_with_message
 
 pytestmark = proves("A20")
@@ -127,14 +127,17 @@ def test_result_escapes_newlines_and_control_characters_from_file() -> None:
     assert line.isprintable()
 
 
-def test_stored_operation_with_unknown_outcome_is_not_reported_as_failed() -> None:
-    cluster = FakeCluster(watch_error=Unreached("no server reached"))
-    lines = execute_command("HA_MANUAL_FAILOVER.DAT", ("web",), "n1", lambda work: asyncio.run(work(cluster)))
-    (line,) = lines
-    assert starts_with_message(line, "command_file.operation_unknown", operation="switchover of web to n1")
+def test_stored_operation_with_unknown_outcome_is_not_reported_as_failed(simulated: SimulatedCluster) -> None:
+    simulated.apply(WEB_MANIFEST)
+    simulated.fail_requests(Unreached("no server reached"), api.WatchRequest)
+    (line,) = execute_command(
+        "HA_MANUAL_FAILOVER.DAT", ("web",), "n2", lambda work: simulated.complete(work(simulated.connect()))
+    )
+    (operation,) = simulated.operations()
+    assert starts_with_message(line, "command_file.operation_unknown", operation="switchover of web to n2")
     assert has_message(
         line,
         "operation_wait.result_unknown",
-        stored=re.compile(pattern("operation_wait.stored", name="op-1", state="Pending")),
+        stored=re.compile(pattern("operation_wait.stored", name=operation.metadata.name, state="Pending")),
         error="no server reached",
     )
