@@ -2,40 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
 
-from hasys.api.schema.kinds.postgresql import KIND
-from hasys.model.cluster_level import POSTGRESQL_COPIES
-from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import backup as postgresql_backup
-from hasys.workflows.postgresql.lookup import Database
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import group_manifest, manifest_of
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message
 
 REPOSITORY = "/mnt/backup"
-PRODUCTION = pb.PostgreSQLSpec(backup=pb.PostgreSQLBackup(stanza="db", repository=REPOSITORY))
+PRODUCTION = pb.PostgreSQLSpec(cluster="15/main", backup=pb.PostgreSQLBackup(stanza="db", repository=REPOSITORY))
 
 
 class Group:
-    """A database whose spec is completed as in the API server, and whose primary gives prepared replies."""
+    """A database in the simulated cluster whose primary gives prepared replies."""
 
-    def __init__(self, hasys: Run) -> None:
-        self._hasys, self.spec, self.primary = hasys, pb.PostgreSQLSpec(), AsyncMock()
+    def __init__(self, hasys: Run, cluster: SimulatedCluster) -> None:
+        self._hasys, self._cluster, self.primary = hasys, cluster, AsyncMock()
+
+    @property
+    def spec(self) -> pb.PostgreSQLSpec:
+        return self._cluster.get("PostgreSQL", "pg", "db").spec
 
     @property
     def writes(self) -> bool:
         return self.spec.HasField("backup") and not self.spec.backup.read_only
 
     def apply(self, spec: pb.PostgreSQLSpec) -> None:
-        applied = pb.PostgreSQL(spec=spec)
-        KIND.complete_spec(applied, pb.PostgreSQL(spec=self.spec), POSTGRESQL_COPIES)
-        self.spec = applied.spec
+        database = pb.Object(postgresql={"metadata": {"name": "pg", "group": "db"}, "spec": spec})
+        self._cluster.complete(self._cluster.connect().apply([database]))
 
     def set_up(self, *flags: str, status: int = 0, **found: int) -> str:
         self.primary.return_value = {"needs_restart": False, "is_foreign": False, "backups": 1} | found
@@ -49,20 +47,9 @@ class Group:
 
 
 @pytest.fixture
-def group(hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Group:
-    group, view = Group(hasys), api.DatabaseView(primary="n1")
-    view.replicas.add(node="n1", state="Primary")
-
-    async def find(*_: Any) -> Database:
-        return Database(pb.Group(metadata=pb.Metadata(name="db")), pb.PostgreSQL(spec=group.spec), POSTGRESQL_COPIES)
-
-    async def apply(objects: Sequence[pb.Object], *, dry_run: bool = False) -> None:
-        if not dry_run:
-            group.apply(objects[0].postgresql.spec)
-
-    monkeypatch.setattr(cluster, "apply", apply)
-    monkeypatch.setattr(postgresql_backup, "find_database", find)
-    monkeypatch.setattr(postgresql_backup, "fetch_database_view", AsyncMock(return_value=view))
+def group(hasys: Run, simulated: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> Group:
+    simulated.apply(group_manifest("db"), manifest_of("PostgreSQL", "pg", "cluster: 15/main", "db"))
+    group = Group(hasys, simulated)
     monkeypatch.setattr(postgresql_backup, "call_step", group.primary)
     return group
 
