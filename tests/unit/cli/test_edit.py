@@ -1,4 +1,4 @@
-"""Tests for ``hasys edit`` with an in-memory cluster."""
+"""Tests for ``hasys edit`` with the real API and store."""
 
 from __future__ import annotations
 
@@ -6,16 +6,18 @@ import os
 import stat
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 from click.testing import Result
+from google.protobuf.message import Message
 
 from hasys.api.schema.kinds import Ref, metadata
-from hasys.model.errors import Conflict, Unavailable
+from hasys.model.errors import Unavailable
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster, web_group, web_ip
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import web_group, web_ip
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message
 
 WEB = Ref("Group", "", "web")
@@ -23,9 +25,9 @@ Edit = Callable[[Callable[[str], str]], Result]
 
 
 @pytest.fixture(autouse=True)
-def drafts(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def drafts(store: SimulatedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Store the group web, and return the directory of the files that the editor opens."""
-    cluster.put(web_group(), web_ip())
+    store.put(web_group(), web_ip())
     (tmp_path / "drafts").mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "drafts"))
     monkeypatch.delenv("VISUAL", raising=False)
@@ -51,31 +53,31 @@ def _raise_priority(text: str) -> str:
 
 
 def test_change_in_real_editor_is_applied_and_file_is_removed(
-    hasys: Run, cluster: FakeCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch
+    hasys: Run, store: SimulatedCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("EDITOR", "sed -i 's/priority: 100/priority: 120/'")
     result = hasys("edit", "group/web")
     assert (result.exit_code, result.stdout) == (0, "Group/web configured\n")
-    assert cluster.objects[WEB].group.spec.nodes[0].priority == 120
+    assert store.get("Group", "web").spec.nodes[0].priority == 120
     assert list(drafts.iterdir()) == []
 
 
 @pytest.mark.parametrize(("editor", "status"), [("true", 0), ("truncate -s 0", 0), ("false", 1), ("/no/editor", 1)])
 def test_nothing_is_applied_or_kept_without_a_change(
-    hasys: Run, cluster: FakeCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch, editor: str, status: int
+    hasys: Run, store: SimulatedCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch, editor: str, status: int
 ) -> None:
     monkeypatch.setenv("EDITOR", editor)
     assert hasys("edit", "group/web").exit_code == status
-    assert (cluster.applied, list(drafts.iterdir())) == ([], [])
+    assert (store.sent(api.ApplyRequest), list(drafts.iterdir())) == ([], [])
 
 
 @pytest.mark.parametrize(("old", "new"), [("priority: 100", "priority: high"), ("name: web", "name: shop")])
 def test_invalid_or_renamed_object_is_refused_and_private_file_is_kept(
-    edit: Edit, cluster: FakeCluster, drafts: Path, old: str, new: str
+    edit: Edit, store: SimulatedCluster, drafts: Path, old: str, new: str
 ) -> None:
     result = edit(lambda text: text.replace(old, new))
     (draft,) = drafts.iterdir()
-    assert (result.exit_code, cluster.applied) == (1, [])
+    assert (result.exit_code, store.sent(api.ApplyRequest)) == (1, [])
     assert has_message(result.stderr, "cli_edit.file_kept", path=str(draft))
     assert new in draft.read_text()
     assert stat.S_IMODE(draft.stat().st_mode) == 0o600
@@ -83,61 +85,62 @@ def test_invalid_or_renamed_object_is_refused_and_private_file_is_kept(
 
 @pytest.mark.parametrize("other_change", ["spec", "labels", "deleted", "recreated"])
 def test_concurrent_change_is_not_overwritten(
-    edit: Edit, cluster: FakeCluster, drafts: Path, other_change: str
+    edit: Edit, store: SimulatedCluster, drafts: Path, other_change: str
 ) -> None:
     def change(text: str) -> str:
-        stored = cluster.objects[WEB].group
+        group = web_group()
         match other_change:
             case "spec":
-                stored.spec.nodes[1].priority += 1
+                group.spec.nodes[1].priority += 1
             case "labels":
-                stored.metadata.labels["team"] = "other"
-            case "deleted":
-                del cluster.objects[WEB]
-            case "recreated":
-                stored.metadata.uid = "another"
+                group.metadata.labels["team"] = "other"
+            case "deleted" | "recreated":
+                store.write({"delete": WEB.key(), "purge": True})
+        if other_change != "deleted":
+            store.put(pb.Group(metadata=group.metadata, spec=group.spec))
         return _raise_priority(text)
 
     result = edit(change)
     assert has_message(result.stderr, "cli_edit.conflict", ref="Group/web")
-    assert (result.exit_code, cluster.applied, len(list(drafts.iterdir()))) == (1, [], 1)
+    assert (result.exit_code, store.sent(api.ApplyRequest), len(list(drafts.iterdir()))) == (1, [], 1)
 
 
 @pytest.mark.parametrize(("reports", "status"), [(1, 0), (100, 1)])
 def test_status_report_is_no_conflict_and_write_is_conditional(
-    edit: Edit, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, reports: int, status: int
+    edit: Edit, store: SimulatedCluster, reports: int, status: int
 ) -> None:
-    stored, apply, versions = metadata(cluster.objects[WEB]), cluster.apply, []
+    versions: list[int] = []
 
-    async def apply_after_report(objects: list[pb.Object], **options: Any) -> Any:
-        versions.append(metadata(objects[0]).resource_version)
-        if len(versions) <= reports:
-            stored.resource_version += 1
-            raise Conflict("changed")
-        return await apply(objects, **options)
+    def report_status() -> None:
+        store.put(web_group(reason=f"report {len(versions)}"))
+        versions.append(store.get("Group", "web").metadata.resource_version)
+
+    def overtake_write(request: Message) -> None:
+        if isinstance(request, api.ApplyRequest) and len(versions) <= reports:
+            report_status()
 
     def change(text: str) -> str:
-        stored.resource_version = 500
+        report_status()
         return _raise_priority(text)
 
-    monkeypatch.setattr(cluster, "apply", apply_after_report)
+    store.before_request = overtake_write
     assert edit(change).exit_code == status
-    assert versions[:2] == [500, 501]
+    assert [metadata(request.objects[0]).resource_version for request in store.sent(api.ApplyRequest)[:2]] == versions[
+        :2
+    ]
+    assert store.get("Group", "web").spec.nodes[0].priority == (100 if status else 120)
 
 
-def test_file_is_kept_if_write_fails(
-    edit: Edit, cluster: FakeCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def lose_quorum(*args: Any, **options: Any) -> None:
-        raise Unavailable("no leader")
-
-    monkeypatch.setattr(cluster, "apply", lose_quorum)
+def test_file_is_kept_if_write_fails(edit: Edit, store: SimulatedCluster, drafts: Path) -> None:
+    store.fail_requests(Unavailable("no leader"), api.ApplyRequest)
     assert edit(_raise_priority).exit_code == 1
     assert "priority: 120" in next(drafts.iterdir()).read_text()
 
 
-def test_editing_group_of_module_warns(edit: Edit, cluster: FakeCluster) -> None:
-    cluster.objects[WEB].group.spec.module.name = "nginx"
+def test_editing_group_of_module_warns(edit: Edit, store: SimulatedCluster) -> None:
+    group = web_group()
+    group.spec.module.name = "nginx"
+    store.put(group)
     assert has_message(edit(_raise_priority).stderr, "cli_edit.group_from_module", group="web")
 
 
@@ -145,10 +148,10 @@ def test_editing_group_of_module_warns(edit: Edit, cluster: FakeCluster) -> None
     ("args", "status"), [("", 2), ("groups", 2), ("group web db", 2), ("group missing", 1), ("operation op1", 1)]
 )
 def test_editor_opens_only_for_one_writable_object(
-    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, args: str, status: int
+    hasys: Run, store: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, args: str, status: int
 ) -> None:
     opened: list[Path] = []
-    cluster.put(pb.Operation(metadata=pb.Metadata(name="op1")))
+    store.put(pb.Operation(metadata=pb.Metadata(name="op1")))
     monkeypatch.setattr("hasys.cli.commands.edit.run_editor", opened.append)
     assert (hasys("edit", *args.split()).exit_code, opened) == (status, [])
 
@@ -219,11 +222,11 @@ def test_editor_decides_what_ctrl_c_means(
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp949"])
 def test_file_saved_on_windows_is_applied(
-    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, encoding: str
+    hasys: Run, store: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, encoding: str
 ) -> None:
     def save(path: Path) -> None:
         path.write_text("# 우선순위 변경\n" + _raise_priority(path.read_text()), encoding, newline="\r\n")
 
     monkeypatch.setattr("hasys.cli.commands.edit.run_editor", save)
     assert hasys("edit", "group/web").exit_code == 0
-    assert cluster.objects[WEB].group.spec.nodes[0].priority == 120
+    assert store.get("Group", "web").spec.nodes[0].priority == 120
