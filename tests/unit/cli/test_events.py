@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 import pytest
+from google.protobuf.message import Message
 
 from hasys.api.schema.internal_commands import AUDITED_STEPS
 from hasys.api.schema.node_steps import (
@@ -26,9 +27,10 @@ from hasys.cli.time_arguments import parse_time_argument
 from hasys.model.data_restore import Marker, Source
 from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.util.i18n import korean_catalog
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, has_message
 
 NOW = datetime.fromisoformat("2026-12-24T14:00:00+09:00")
@@ -63,13 +65,25 @@ def test_invalid_time_is_rejected(text: str) -> None:
 
 
 @pytest.fixture
-def cluster_with_events(cluster: FakeCluster) -> FakeCluster:
+def cluster_with_events(store: SimulatedCluster) -> SimulatedCluster:
+    """Return a cluster with the events e1, e2 and e3."""
     for number, (kind, node) in enumerate([("Normal", "n1"), ("Warning", "n1"), ("Warning", "n2")], 1):
         event = pb.Event(type=kind, reason="X", message=f"cable {number}", node=node)
-        event.metadata.name, event.metadata.resource_version = f"e{number}", number
         event.time.FromJsonString(f"2026-01-0{number}T00:00:00Z")
-        cluster.put(event)
-    return cluster
+        store.put(event)
+    return store
+
+
+@pytest.fixture(params=["current server", "older server"])
+def any_server(request: pytest.FixtureRequest, store: SimulatedCluster) -> None:
+    """Run the test also with a server that ignores the event filter, which the client must then apply."""
+
+    def drop_filter(sent: Message) -> None:
+        if isinstance(sent, api.ListRequest):
+            sent.ClearField("events")
+
+    if request.param == "older server":
+        store.before_request = drop_filter
 
 
 @pytest.mark.parametrize(
@@ -85,25 +99,26 @@ def cluster_with_events(cluster: FakeCluster) -> FakeCluster:
     ],
     ids=str,
 )
+@pytest.mark.usefixtures("any_server")
 def test_events_are_filtered_by_options(
-    hasys: Run, cluster_with_events: FakeCluster, args: list[str], expected: list[str]
+    hasys: Run, cluster_with_events: SimulatedCluster, args: list[str], expected: list[str]
 ) -> None:
     rows = json.loads(hasys("events", "-o", "json", *args).stdout)
     assert [row["name"] for row in rows] == expected
 
 
-def test_invalid_time_option_is_refused_with_format_hint(hasys: Run, cluster_with_events: FakeCluster) -> None:
+def test_invalid_time_option_is_refused_with_format_hint(hasys: Run, cluster_with_events: SimulatedCluster) -> None:
     result = hasys("events", "--since", "yesterday")
     assert result.exit_code == 2
     assert has_message(result.stderr, "cli.time_formats")
 
 
 @pytest.mark.parametrize(("severity", "expected"), [("warning", ["e2", "e3", "e4"]), ("critical", ["e4"])])
+@pytest.mark.usefixtures("any_server")
 def test_warning_filter_includes_critical_events(
-    hasys: Run, cluster_with_events: FakeCluster, severity: str, expected: list[str]
+    hasys: Run, cluster_with_events: SimulatedCluster, severity: str, expected: list[str]
 ) -> None:
     event = pb.Event(type="Critical", reason="X", message="fire", node="n1")
-    event.metadata.name, event.metadata.resource_version = "e4", 4
     event.time.FromJsonString("2026-01-04T00:00:00Z")
     cluster_with_events.put(event)
     assert [row["name"] for row in json.loads(hasys("events", "-o", "json", "--type", severity).stdout)] == expected
@@ -112,11 +127,11 @@ def test_warning_filter_includes_critical_events(
 @pytest.mark.parametrize(
     ("args", "shows_requests"), [([], False), (["--limit", "1"], False), (["--all"], True), (["-o", "json"], True)]
 )
+@pytest.mark.usefixtures("any_server")
 def test_internal_requests_of_commands_are_listed_only_on_request(
-    hasys: Run, cluster_with_events: FakeCluster, args: list[str], shows_requests: bool
+    hasys: Run, cluster_with_events: SimulatedCluster, args: list[str], shows_requests: bool
 ) -> None:
     event = pb.Event(type="Normal", reason="OperationSucceeded", message="agent-request", internal=True)
-    event.metadata.name, event.metadata.resource_version = "e4", 4
     cluster_with_events.put(event)
     output = hasys("events", *args).output
     assert "cable 3" in output
@@ -133,7 +148,7 @@ def test_internal_requests_of_commands_are_listed_only_on_request(
     ],
 )
 def test_history_lists_what_a_person_has_run_but_no_internal_command(
-    hasys: Run, cluster_with_events: FakeCluster, command: str, is_step: bool, is_listed: bool
+    hasys: Run, cluster_with_events: SimulatedCluster, command: str, is_step: bool, is_listed: bool
 ) -> None:
     spec = pb.OperationSpec(type=pb.OperationSpec.Run, command=command.split(), internal=is_step, actor="kim")
     cluster_with_events.put(pb.Operation(metadata={"name": "run-1"}, spec=spec))
@@ -141,11 +156,11 @@ def test_history_lists_what_a_person_has_run_but_no_internal_command(
     assert "run-1" in hasys("events", "--history", "-o", "json").output
 
 
-def put_step(cluster: FakeCluster, command: Sequence[str], **status: Any) -> None:
+def put_step(store: SimulatedCluster, command: Sequence[str], **status: Any) -> None:
     spec = pb.OperationSpec(type=pb.OperationSpec.Run, node="n1", command=command, internal=True, actor="kim")
     spec.timeout.seconds = 60
     status.setdefault("message", f"{' '.join(command)} on n1: done")
-    cluster.put(pb.Operation(metadata={"name": "run-1"}, spec=spec, status=pb.OperationStatus(**status)))
+    store.put(pb.Operation(metadata={"name": "run-1"}, spec=spec, status=pb.OperationStatus(**status)))
 
 
 AUDITED_CALLS = [
@@ -194,7 +209,7 @@ def test_audited_step_is_described_without_its_command(call: StepCall[Any]) -> N
     ],
 )
 def test_history_quotes_the_command_of_a_step_only_in_json(
-    hasys: Run, cluster_with_events: FakeCluster, status: dict[str, Any], cause: str
+    hasys: Run, cluster_with_events: SimulatedCluster, status: dict[str, Any], cause: str
 ) -> None:
     put_step(cluster_with_events, AUDITED_CALLS[0].command, **status)
     (row,) = (line for line in hasys("events", "--history").stdout.splitlines() if "kim" in line)
@@ -205,7 +220,7 @@ def test_history_quotes_the_command_of_a_step_only_in_json(
 
 
 def test_history_hides_a_step_with_the_arguments_of_another_version(
-    hasys: Run, cluster_with_events: FakeCluster
+    hasys: Run, cluster_with_events: SimulatedCluster
 ) -> None:
     put_step(cluster_with_events, [*postgresql_steps.reload("db", "main").command, "--later"])
     output = hasys("events", "--history").stdout
