@@ -2,28 +2,26 @@
 
 from __future__ import annotations
 
-import json
-
-from hasys.v1 import api_pb2 as api
+from hasys.api.schema.json_output import status_json
+from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster, contract_view, operation_ends, web_group, web_ip
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import contract_view, group_manifest, manifest_of
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.status_output import format_status
 from tests.support.messages import english
 
 
-def add_farm(cluster: FakeCluster) -> None:
-    """Add the farm ``web`` and its instance on n2."""
-    cluster.put(web_group(), web_ip())
-    group, address = pb.Group(), pb.VirtualIP()
-    group.CopyFrom(web_group())
-    address.CopyFrom(web_ip())
-    group.metadata.name = address.metadata.group = "web@n2"
-    group.metadata.owner = address.metadata.owner = "web"
-    cluster.put(group, address)
+def add_farm(cluster: SimulatedCluster) -> None:
+    """Add the farm ``web``, which has an instance on n1 and on n2."""
+    cluster.apply(
+        group_manifest("web", "mode: Farm"),
+        manifest_of("VirtualIP", "web-ip", "address: 192.0.2.100/24, interface: eth0", "web"),
+    )
 
 
-def test_farm_instances_are_listed_only_when_named(hasys: Run, cluster: FakeCluster) -> None:
-    add_farm(cluster)
+def test_farm_instances_are_listed_only_when_named(hasys: Run, simulated: SimulatedCluster) -> None:
+    add_farm(simulated)
     assert hasys("get", "groups", "-o", "name").stdout == "Group/web\n"
     assert hasys("get", "all", "-o", "name").stdout.count("VirtualIP") == 1
     assert hasys("get", "group", "web@n2", "-o", "name").stdout == "Group/web@n2\n"
@@ -31,18 +29,17 @@ def test_farm_instances_are_listed_only_when_named(hasys: Run, cluster: FakeClus
     assert hasys("describe", "vip/web-ip").exit_code == 0
 
 
-def test_status_shows_each_nodes_share_of_farm_clients(hasys: Run, cluster: FakeCluster) -> None:
+def test_status_shows_each_nodes_share_of_farm_clients() -> None:
     view = contract_view()
     farm = view.groups[0]
     farm.nodes["n1"] = farm.nodes["n2"] = "Active"
     farm.seats.add(node="n1", phase="Running", percent=50, relay=True)
     farm.seats.add(node="n2", phase="Running", percent=50)
     farm.seats.add(node="n3", phase="Failed", why="nginx is Failed: no config")
-    cluster.view = view
-    output = hasys("status", "-o", "wide").stdout
+    output = format_status(view, "wide")
     for text in ("2 of 3", "clients: 50 %", english("status_view.relay"), "nginx is Failed: no config"):
         assert text in output
-    (group,) = json.loads(hasys("status", "-o", "json").stdout)["groups"]
+    (group,) = status_json(view)["groups"]
     assert [(instance["node"], instance["percent"]) for instance in group["seats"]] == [
         ("n1", 50),
         ("n2", 50),
@@ -50,15 +47,13 @@ def test_status_shows_each_nodes_share_of_farm_clients(hasys: Run, cluster: Fake
     ]
 
 
-def test_restart_reports_progress_and_how_to_cancel(hasys: Run, cluster: FakeCluster) -> None:
-    def in_progress(cluster: FakeCluster) -> list[api.Change]:
-        (change,) = operation_ends("Running", "1 of 3 nodes restarted")(cluster)
-        return [change]
-
-    cluster.changes = [in_progress, operation_ends("Succeeded", "n1, n2, n3 restarted")]
+def test_restart_reports_progress_and_how_to_cancel(hasys: Run, simulated: SimulatedCluster) -> None:
+    add_farm(simulated)
     result = hasys("restart", "web")
-    assert cluster.operations[-1].type == pb.OperationSpec.Restart
+    (operation,) = simulated.operations()
+    assert operation.spec.type == pb.OperationSpec.Restart
+    name, elapsed = operation.metadata.name, format_elapsed(operation.status.duration)
     assert result.stdout.splitlines() == [
-        english("cli_restart.progress", message="1 of 3 nodes restarted", name="op-1"),
-        "restart of web done: n1, n2, n3 restarted",
+        *(english("cli_restart.progress", message=f"{count} of 2 nodes restarted", name=name) for count in (0, 1)),
+        f"restart of web done in {elapsed}: n1, n2 restarted",
     ]
