@@ -14,8 +14,9 @@ from hasys.cli.main import COMMANDS, app
 from hasys.cli.renamed_options import RenamedOption
 from hasys.model.former_names import FORMER_COMMANDS, FORMER_FLAGS, current_spelling, respell_command_line
 from hasys.v1 import api_pb2 as api
-from tests.support.cli.fake_cluster import FakeCluster, contract_view
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import WEB_MANIFEST
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message
 from tools.command_reference import walk_commands
 
@@ -52,11 +53,11 @@ def test_former_command_is_the_same_object_as_the_current_one() -> None:
 @pytest.mark.parametrize(
     "line", ["drain n1 --job-wait 3s", "drain n1", "undrain n1", "pause web --for 2h", "resume web"]
 )
-def test_maintenance_requests_the_same_operation(hasys: Run, cluster: FakeCluster, line: str) -> None:
-    cluster.view, cluster.watch_error = contract_view(), ValueError("the request is all that matters")
+def test_maintenance_requests_the_same_operation(hasys: Run, simulated: SimulatedCluster, line: str) -> None:
+    simulated.apply(WEB_MANIFEST)
     for spelling in (line, current_spelling(line)):
-        hasys(*spelling.split(), "--reason", "test", "--timeout", "10s")
-    former, current = cluster.operations
+        assert hasys(*spelling.split(), "--reason", "test", "--timeout", "10s").exit_code == 0
+    former, current = (request.spec for request in simulated.sent(api.CreateOperationRequest))
     if line.startswith(("drain", "pause")):  # The reason marks what a plain 'maintenance off' may end.
         former.reason = f"hasys maintenance on: {former.reason}"
     assert former == current
