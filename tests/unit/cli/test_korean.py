@@ -16,8 +16,8 @@ from hasys.model.placement_records import NodeState, Phase, ResourceState
 from hasys.util.i18n import korean_catalog
 from hasys.v1 import api_pb2 as api
 from tests.support.cli import degraded_cluster
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.simulated_cluster import SimulatedCluster
 
 
 def test_every_state_phase_and_event_type_is_translated() -> None:
@@ -43,7 +43,9 @@ def test_joining_is_translated_differently_for_a_replica_and_a_member() -> None:
     assert korean_catalog().translate("Joining") == "참여 중"
 
 
-def test_each_manifest_error_is_translated_separately(hasys: Run, korean_cluster: FakeCluster, tmp_path: Path) -> None:
+def test_each_manifest_error_is_translated_separately(
+    hasys: Run, korean_cluster: SimulatedCluster, tmp_path: Path
+) -> None:
     manifest = tmp_path / "a.yaml"
     manifest.write_text("apiVersion: hasys/v1\nkind: Group\nmetadata: {name: web}\nspec:\n  mode: Miror\n  adress: x\n")
     lines = hasys("apply", "-f", str(manifest)).stderr.replace(f"{tmp_path}/", "").splitlines()
@@ -94,19 +96,20 @@ def test_terminal_without_hangul_gets_english() -> None:
 
 
 @pytest.fixture
-def korean_cluster(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+def korean_cluster(store: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
     monkeypatch.setenv("HASYS_LANG", "ko")
-    cluster.view = degraded_cluster.view()
-    cluster.put(*degraded_cluster.failover_events(), *degraded_cluster.operations(), degraded_cluster.failed_group())
-    return cluster
+    degraded_cluster.load_into(store)
+    return store
 
 
-def test_human_readable_output_is_korean(hasys: Run, korean_cluster: FakeCluster) -> None:
+def test_human_readable_output_is_korean(hasys: Run, korean_cluster: SimulatedCluster) -> None:
     assert "이중화 안 됨: plant-a-server-01: 응답 없음, 연결 유지 신호 없음" in hasys("status", "-o", "wide").stdout
     assert "plant-a-server-01 노드가 꺼졌거나 연결되지 않습니다" in hasys("status").stdout
     assert "노드가 응답하지 않습니다: 연결 유지 신호 없음 (701ms)" in hasys("events").stdout
     assert "수동 절체" in hasys("history").stdout
     assert "노드에서 실패했습니다" in hasys("describe", "group", "web").stdout
+    assert hasys("status", "mail").stderr == "hasys: 'mail' 그룹이 없습니다\n"
+    korean_cluster.before_request = lambda request: request.ClearField("group")  # Then the client refuses.
     assert hasys("status", "mail").stderr == "hasys: Group/mail: 그런 그룹이 없습니다\n"
 
 
@@ -114,5 +117,8 @@ def test_human_readable_output_is_korean(hasys: Run, korean_cluster: FakeCluster
     "command", ["status -o json", "events -o json", "history -o json", "get groups", "get group web -o yaml",
                 "get groups -o wide", "get groups -o name", "status -w"]
 )  # fmt: skip
-def test_machine_readable_output_stays_english(hasys: Run, korean_cluster: FakeCluster, command: str) -> None:
-    assert hasys(*command.split()).stdout.isascii()
+def test_machine_readable_output_stays_english(hasys: Run, korean_cluster: SimulatedCluster, command: str) -> None:
+    korean_cluster.press_ctrl_c_after(3)
+    output = hasys(*command.split()).stdout
+    assert output
+    assert output.isascii()

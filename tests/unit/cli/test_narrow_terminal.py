@@ -13,8 +13,8 @@ from hasys.cli.commands import status
 from hasys.cli.output import printing
 from hasys.v1 import api_pb2 as api
 from tests.support.cli import degraded_cluster
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message
 
 COMMANDS = (
@@ -30,10 +30,9 @@ COMMANDS = (
 
 
 @pytest.fixture(autouse=True)
-def factory_cluster(cluster: FakeCluster) -> FakeCluster:
-    cluster.view = degraded_cluster.view()
-    cluster.put(*degraded_cluster.failover_events(), *degraded_cluster.operations(), degraded_cluster.failed_group())
-    return cluster
+def factory_cluster(store: SimulatedCluster) -> SimulatedCluster:
+    degraded_cluster.load_into(store)
+    return store
 
 
 @pytest.fixture(params=[60, 80, 132])
