@@ -13,28 +13,31 @@ from hasys.api.schema.kinds import Ref
 from hasys.cli.foreign_command_hints import COMMAND_SUGGESTIONS
 from hasys.cli.main import app
 from hasys.model.errors import Unreached
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster, contract_view, web_group, web_ip
 from tests.support.cli.fixtures import Run
-from tests.support.cli.samples import make_event
+from tests.support.cli.samples import (
+    WEB_MANIFEST,
+    group_manifest,
+    make_event,
+    web_group,
+    web_ip,
+)
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, has_message
 
 Completer = Callable[[str], list[str]]
 
 
 @pytest.fixture
-def populated_cluster(cluster: FakeCluster) -> FakeCluster:
-    """Return a cluster with two groups, one virtual IP and two nodes."""
-    mail, nodes = web_group(), [pb.Node(metadata=pb.Metadata(name=name)) for name in ("n1", "n2")]
-    mail.metadata.name = "mail"
-    mail.metadata.labels["team"] = "post"
-    cluster.put(web_group(), mail, web_ip(), *nodes)
-    cluster.view = contract_view()
-    return cluster
+def populated_cluster(simulated: SimulatedCluster) -> SimulatedCluster:
+    """Return a cluster with two groups and one virtual IP."""
+    simulated.apply(WEB_MANIFEST, group_manifest("mail").replace("name: mail", "name: mail, labels: {team: post}"))
+    return simulated
 
 
 @pytest.fixture
-def complete(populated_cluster: FakeCluster) -> Completer:
+def complete(populated_cluster: SimulatedCluster) -> Completer:
     """Return a function that lists the completions for the end of a command line."""
 
     def completions(line: str) -> list[str]:
@@ -57,9 +60,9 @@ def complete(populated_cluster: FakeCluster) -> Completer:
         ("delete group m", ["mail"]),
         ("get all -g ", ["mail", "web"]),
         ("status ", ["mail", "web"]),
-        ("events ", ["mail", "n1", "n2", "web"]),
-        ("switchover web --to ", ["n1", "n2"]),
-        ("switchover web ", ["n1", "n2"]),
+        ("events ", ["mail", "n1", "n2", "w", "web"]),
+        ("switchover web --to ", ["n1", "n2", "w"]),
+        ("switchover web ", ["n1", "n2", "w"]),
         ("retry web ", ["web-ip"]),
         ("run n", ["n1", "n2"]),
         ("node restart-process n", ["n1", "n2"]),
@@ -71,15 +74,17 @@ def test_completion_offers_commands_kinds_and_names(complete: Completer, line: s
 
 
 def test_completion_offers_files_and_no_names_when_cluster_is_unreachable(
-    complete: Completer, populated_cluster: FakeCluster
+    complete: Completer, populated_cluster: SimulatedCluster
 ) -> None:
     items = BashComplete(app, {}, "hasys", "_X").get_completions(["apply", "-f"], "we")
     assert [(item.type, item.value) for item in items] == [("file", "we")]
-    populated_cluster.connect_error = Unreached("no server reached")
+    populated_cluster.fail_requests(Unreached("no server reached"))
     assert complete("status ") == []
 
 
-def test_several_objects_can_be_named_and_missing_ones_are_reported(hasys: Run, populated_cluster: FakeCluster) -> None:
+def test_several_objects_can_be_named_and_missing_ones_are_reported(
+    hasys: Run, populated_cluster: SimulatedCluster
+) -> None:
     result = hasys("get", "group", "web", "no", "mail")
     assert [line.split()[0] for line in result.stdout.splitlines()] == ["NAME", "web", "mail"]
     assert (result.exit_code, result.stderr) == (
@@ -89,18 +94,20 @@ def test_several_objects_can_be_named_and_missing_ones_are_reported(hasys: Run, 
     assert hasys("get", "group/web", "vip/web-ip", "-o", "name").stdout == "Group/web\nVirtualIP/web-ip\n"
     assert hasys("describe", "groups").stdout.count("kind: Group") == 2
     assert hasys("delete", "group", "web", "mail", "--wait=false").exit_code == 0
-    assert [ref.name for ref in populated_cluster.deleted] == ["web", "mail"]
+    assert [request.key.name for request in populated_cluster.sent(api.DeleteRequest)] == ["web", "mail"]
+    populated_cluster.sleep(1)
+    assert populated_cluster.names("Group") == []
 
 
 @pytest.mark.parametrize(
     ("command", "lines"),
     [
-        ("get groups", 3), ("get group,nodes -A", 9), ("get groups -l team=post", 2), ("get vip -n web", 2),
-        ("get vip -n mail", 0), ("status -g web", 7), ("status group/web", 7), ("history -g web", 1),
+        ("get groups", 3), ("get group,nodes -A", 10), ("get groups -l team=post", 2), ("get vip -n web", 2),
+        ("get vip -n mail", 0), ("status -g web", 7), ("status group/web", 7), ("history -g web", 10),
     ],
 )  # fmt: skip
 def test_list_commands_accept_kubectl_style_arguments(
-    hasys: Run, populated_cluster: FakeCluster, command: str, lines: int
+    hasys: Run, populated_cluster: SimulatedCluster, command: str, lines: int
 ) -> None:
     result = hasys(*command.split())
     assert (result.exit_code, len(result.stdout.splitlines())) == (0, lines), result.output
@@ -115,21 +122,22 @@ def test_list_commands_accept_kubectl_style_arguments(
     ],
 )  # fmt: skip
 def test_events_can_be_selected_by_group_node_or_resource(
-    hasys: Run, populated_cluster: FakeCluster, args: str, reasons: list[str]
+    hasys: Run, store: SimulatedCluster, args: str, reasons: list[str]
 ) -> None:
+    store.put(web_group(), web_ip(), pb.Group(metadata={"name": "mail"}))
     subjects = {"GroupRunning": "Group//web", "DriftRepaired": "VirtualIP/web/web-ip", "NodeReady": "Node//n1"}
-    for number, (reason, subject) in enumerate(subjects.items(), start=1):
-        populated_cluster.put(make_event(reason, Ref(*subject.split("/")), number))
+    store.put(*(make_event(reason, Ref(*subject.split("/"))) for reason, subject in subjects.items()))
     result = hasys("events", *args.split())
     assert result.exit_code == 0, result.output
     assert [line.split()[2] for line in result.stdout.splitlines()[1:]] == reasons
 
 
 def test_target_node_can_be_positional_but_must_not_contradict_option(
-    hasys: Run, populated_cluster: FakeCluster
+    hasys: Run, populated_cluster: SimulatedCluster
 ) -> None:
-    hasys("switchover", "group/web", "n2", "--timeout", "10ms")
-    assert (populated_cluster.operations[-1].group, populated_cluster.operations[-1].node) == ("web", "n2")
+    hasys("switchover", "group/web", "n2")
+    (operation,) = populated_cluster.operations()
+    assert (operation.spec.group, operation.spec.node) == ("web", "n2")
     assert has_message(
         hasys("switchover", "web", "n2", "--to", "n1").stderr, "cli.conflicting_names", argument="n2", option="n1"
     )
@@ -151,10 +159,10 @@ def test_help_and_version_work_in_conventional_forms(hasys: Run) -> None:
     assert has_message(hasys("apply").stderr, "cli_apply.no_input")
 
 
-def test_flags_accept_explicit_values(hasys: Run, populated_cluster: FakeCluster, tmp_path: Path) -> None:
+def test_flags_accept_explicit_values(hasys: Run, populated_cluster: SimulatedCluster, tmp_path: Path) -> None:
     path = tmp_path / "web.yaml"
     path.write_text("apiVersion: hasys/v1\nkind: Group\nmetadata: {name: web}\nspec: {nodes: [{name: n1}]}\n")
     for value, dry in (("client", True), ("server", True), ("none", False)):
         assert hasys("apply", path, f"--dry-run={value}").exit_code == 0
-        assert populated_cluster.applied[-1][1] is dry
+        assert len(populated_cluster.get("Group", "web").spec.nodes) == (2 if dry else 1)
     assert hasys("apply", "-f", path, "--dry-run=maybe").exit_code == 2
