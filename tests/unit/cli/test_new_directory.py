@@ -10,11 +10,12 @@ import pytest
 
 from hasys.api.schema.manifest import load
 from hasys.cli.commands.new import directory
+from hasys.config import Member
 from hasys.model.errors import HasysError, Refused
 from hasys.workflows.new_services.directory import render_manifest
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, resolve_addresses
 from tests.proofs import proves
-from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, has_message, pattern
 
 
@@ -108,17 +109,14 @@ def test_manifest_suggests_address_and_dns_name_for_remote_site() -> None:
     ]
 
 
-@pytest.mark.anyio
-async def test_each_site_gets_own_address_without_dns(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_site_gets_own_address_without_dns(
+    simulated: SimulatedCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     """A site gets its own address only if the first address does not work there. dr2 is on the same network."""
-    for name, site, node_address in (
-        ("n1", "", "192.0.2.1"),
-        ("dr1", "busan", "198.51.100.7"),
-        ("dr2", "daegu", "192.0.2.7"),
-    ):
-        cluster.view.nodes.add(name=name, site=site, addresses=[node_address])
+    simulated.add_member(Member("dr1", "Observer", ("198.51.100.7",), site="busan", copies=True))
+    simulated.add_member(Member("dr2", "Observer", ("192.0.2.7",), site="daegu", copies=True))
     address, nodes = ip_interface("192.0.2.120/24"), ["n1", "dr1", "dr2"]
-    addresses = await resolve_addresses(cluster, nodes, address, ["busan=198.51.100.120/24"])  # type: ignore[arg-type]
+    addresses = simulated.complete(resolve_addresses(simulated.connect(), nodes, address, ["busan=198.51.100.120/24"]))
     text = render_manifest(Path("f"), "/srv", "web", nodes, "", addresses)
     *_, local, remote = (obj.virtual_ip.spec for obj in load([("f", text)]).objects)
     assert [(spec.address, list(spec.nodes)) for spec in (local, remote)] == [
@@ -134,4 +132,4 @@ async def test_each_site_gets_own_address_without_dns(cluster: FakeCluster, caps
         "busan=198.51.100.120": pattern("site_address.site_prefix_required", example="busan=198.51.100.120/24"),
     }.items():
         with pytest.raises(Refused, match=message):
-            await resolve_addresses(cluster, nodes, address, [argument])  # type: ignore[arg-type]
+            simulated.complete(resolve_addresses(simulated.connect(), nodes, address, [argument]))

@@ -16,8 +16,8 @@ from hasys.resources.postgresql.settings import matches_password
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.new_services import replicated_postgresql, shared_disk_postgresql
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
-from tests.support.cli.fake_cluster import FakeCluster, operation_ends
 from tests.support.cli.fixtures import Run
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message, pattern
 
 POSTGRES_BIN_DIR = Path("/usr/lib/postgresql/15/bin")
@@ -70,13 +70,11 @@ def test_password_is_saved_to_pgpass_and_existing_entries_are_kept(
     assert file.stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.anyio
-async def test_server_without_postgresql_is_reported_before_anything_is_written(cluster: FakeCluster) -> None:
-    cluster.put(pb.Node(metadata=pb.Metadata(name="n1")), pb.Node(metadata=pb.Metadata(name="n2")))
-    cluster.changes = [operation_ends("Failed", "exit status 1")]
+def test_server_without_postgresql_is_reported_before_anything_is_written(simulated: SimulatedCluster) -> None:
+    simulated.nodes.run_command = lambda node, command: pb.RunResult(outcome="exit status 1", exited=True, exit_code=1)
     with pytest.raises(Refused, match="n1"):
-        await shared_disk_postgresql.select_servers(cluster, "/dev/sdb", 15, POSTGRES_BIN_DIR)
-    assert cluster.operations[0].node == "n1"
+        simulated.complete(shared_disk_postgresql.select_servers(simulated.connect(), "/dev/sdb", 15, POSTGRES_BIN_DIR))
+    assert simulated.operations()[0].spec.node == "n1"
 
 
 def test_replicated_manifest_is_valid_and_address_starts_after_database() -> None:
