@@ -1,25 +1,32 @@
-"""Tests for ``apply``, ``get``, ``describe``, ``delete``, ``events`` and ``history`` with an in-memory cluster."""
+"""Tests for ``apply``, ``get``, ``describe``, ``delete``, ``events`` and ``history`` with the real API."""
 
 from __future__ import annotations
 
 import json
 import re
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
+from google.protobuf.message import Message
 
-from hasys.api.schema.errors import Fault, Invalid
-from hasys.api.schema.kinds import KINDS, Ref, unwrap
+from hasys.api.schema.kinds import KINDS, Ref, ref_of
 from hasys.model.errors import Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
 from tests.conformance.golden_store import MessageFiller, filled_object
-from tests.support.cli.fake_cluster import FakeCluster, contract_view, deleted, modified, web_group, web_ip
 from tests.support.cli.fixtures import Run
-from tests.support.cli.samples import WEB_MANIFEST, make_event
+from tests.support.cli.samples import (
+    WEB_MANIFEST,
+    group_manifest,
+    make_event,
+    manifest_of,
+    web_group,
+    web_ip,
+)
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, has_message, pattern
 
 
@@ -33,30 +40,43 @@ def manifest(tmp_path: Path) -> Path:
 # ---------------------------------------------------------------- The apply command.
 
 
-def test_apply_prints_action_for_each_object(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
-    cluster.put(web_group())
+def test_apply_prints_action_for_each_object(hasys: Run, simulated: SimulatedCluster, manifest: Path) -> None:
+    simulated.apply(manifest_of("Group", "web", "nodes: [{name: n1}]"))
     result = hasys("apply", "-f", manifest)
     assert result.stdout == "Group/web configured\nVirtualIP/web-ip created\n"
     assert result.exit_code == 0
 
 
+def apply_requests(cluster: SimulatedCluster) -> list[tuple[list[str], bool, bool]]:
+    """Return the objects of each apply request, and whether it was a dry run and whether it pruned."""
+    return [
+        ([str(ref_of(obj)) for obj in sent.objects], sent.dry_run, sent.prune)
+        for sent in cluster.sent(api.ApplyRequest)
+    ]
+
+
+def deletions(cluster: SimulatedCluster) -> list[Ref]:
+    return [Ref.of_key(sent.key) for sent in cluster.sent(api.DeleteRequest)]
+
+
 def test_apply_merges_stdin_directories_and_files_into_one_request(
-    hasys: Run, cluster: FakeCluster, tmp_path: Path
+    hasys: Run, store: SimulatedCluster, tmp_path: Path
 ) -> None:
     group, address = WEB_MANIFEST.split("---\n")
     (tmp_path / "site").mkdir()
     (tmp_path / "site" / "b.yml").write_text(address)
     (tmp_path / "site" / "notes.txt").write_text("no manifest")
     assert hasys("apply", "-f", "-", "-f", tmp_path / "site", text=group).exit_code == 0
-    assert cluster.applied == [(["Group/web", "VirtualIP/web-ip"], False, False)]
+    assert apply_requests(store) == [(["Group/web", "VirtualIP/web-ip"], False, False)]
 
 
-def test_dry_run_changes_nothing_and_shows_diff(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+def test_dry_run_changes_nothing_and_shows_diff(hasys: Run, store: SimulatedCluster, manifest: Path) -> None:
     group = web_group()
     group.spec.nodes[0].priority = 10
-    cluster.put(group, web_ip())
+    store.put(group, web_ip())
     result = hasys("apply", "-f", manifest, "--dry-run")
-    assert cluster.applied == [(["Group/web", "VirtualIP/web-ip"], True, False)]
+    assert apply_requests(store) == [(["Group/web", "VirtualIP/web-ip"], True, False)]
+    assert store.get("Group", "web").spec == group.spec
     assert "Group/web configured (dry run)" in result.stdout
     changed = [line.strip() for line in result.stdout.splitlines() if line.strip().startswith(("+ ", "- "))]
     assert [line for line in changed if "priority" in line] == ["-    priority: 10", "+    priority: 100"]
@@ -64,35 +84,26 @@ def test_dry_run_changes_nothing_and_shows_diff(hasys: Run, cluster: FakeCluster
 
 @pytest.mark.parametrize("dry", [True, False])
 def test_apply_json_shows_each_object_before_and_after(
-    hasys: Run, cluster: FakeCluster, manifest: Path, dry: bool
+    hasys: Run, store: SimulatedCluster, manifest: Path, dry: bool
 ) -> None:
     group = web_group()
     group.spec.nodes[0].priority = 10
-    cluster.put(group)
+    store.put(group)
     output = json.loads(hasys("apply", "-f", manifest, "-o", "json", *(["--dry-run"] if dry else [])).stdout)
     old, new = output["objects"]
     assert (old["kind"], old["name"], old["action"]) == ("Group", "web", "configured")
     assert [old[when]["spec"]["nodes"][0]["priority"] for when in ("before", "after")] == [10, 100]
     assert (new["group"], new["name"], new["action"], new["before"]) == ("web", "web-ip", "created", None)
     assert new["after"]["spec"]["address"] == "10.77.0.100/24"
-    assert (Ref("VirtualIP", "web", "web-ip") in cluster.objects) != dry
+    assert store.names("VirtualIP") == ([] if dry else ["web-ip"])
 
 
 def test_apply_json_with_wait_tolerates_group_stopped_by_operator(
-    hasys: Run, cluster: FakeCluster, manifest: Path, monkeypatch: pytest.MonkeyPatch
+    hasys: Run, simulated: SimulatedCluster, manifest: Path
 ) -> None:
     """Automation also runs during maintenance."""
-    group = web_group("Stopped")
-    group.status.assignment.stopped = True
-    cluster.put(group, web_ip("Stopped"))
-    apply = cluster.apply
-
-    async def apply_keeping_status(*args: Any, **options: Any) -> api.ApplyResponse:
-        response = await apply(*args, **options)
-        cluster.put(group, web_ip("Stopped"))  # The cluster owns the status.
-        return response
-
-    monkeypatch.setattr(cluster, "apply", apply_keeping_status)
+    simulated.apply(WEB_MANIFEST)
+    assert hasys("stop", "web").exit_code == 0
     result = hasys("apply", "-f", manifest, "-o", "json", "--wait", "--timeout", "1s")
     assert (result.exit_code, json.loads(result.stdout)["warnings"]) == (
         0,
@@ -101,53 +112,56 @@ def test_apply_json_with_wait_tolerates_group_stopped_by_operator(
     assert hasys("apply", "-f", manifest, "--wait", "--timeout", "1s").exit_code == 1
 
 
-def test_prune_flag_is_sent_to_server(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
+def test_prune_removes_what_the_manifest_omits(hasys: Run, simulated: SimulatedCluster, manifest: Path) -> None:
+    simulated.apply(WEB_MANIFEST, manifest_of("Delay", "settle", "duration: 1s", "web"))
     hasys("apply", "-f", manifest, "--prune")
-    assert cluster.applied[0][2] is True
+    assert apply_requests(simulated)[0][2] is True
+    simulated.sleep(1)
+    assert (simulated.names("Delay"), simulated.names("VirtualIP")) == ([], ["web-ip"])
 
 
-def test_apply_waits_for_object_released_by_another_group(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
-    other = web_ip()
-    other.metadata.group, other.metadata.name = "mail", "old-ip"
-    cluster.put(other)
-    cluster.deferred = [Ref("VirtualIP", "web", "web-ip"), Ref("VirtualIP", "mail", "old-ip")]
-    result = hasys("apply", "--prune", "-f", manifest, "--timeout", "10ms")
-    assert (result.exit_code, result.stdout) == (4, "Group/web created\n")
-    assert has_message(
-        result.stderr,
-        "apply_workflow.partly_applied",
-        error=re.compile(
-            ".*"
-            + pattern(
-                "object_wait.being_deleted",
-                ref="VirtualIP/old-ip",
-                detail=": " + english("object_wait.state_on_node", state="Running", node="n1"),
-            )
-        ),
+def test_apply_waits_for_object_released_by_another_group(
+    hasys: Run, simulated: SimulatedCluster, manifest: Path
+) -> None:
+    mail = group_manifest("mail")
+    simulated.apply(mail, manifest_of("VirtualIP", "old-ip", "address: 10.77.0.100/24, interface: eth0", "mail"))
+    manifest.write_text(WEB_MANIFEST + mail)
+    simulated.nodes.agents_hang = True
+    result = hasys("apply", "--prune", "-f", manifest, "--timeout", "1s")
+    assert (result.exit_code, result.stdout) == (
+        4,
+        "Group/web created\nGroup/mail unchanged\nVirtualIP/old-ip pruned\n",
     )
-    cluster.deferred = [Ref("VirtualIP", "web", "web-ip"), Ref("VirtualIP", "mail", "old-ip")]
-    cluster.changes = [deleted(other)]
+    state = english("object_wait.state_on_node", state="Running", node="n1")
+    waiting = pattern("object_wait.being_deleted", ref="VirtualIP/old-ip", detail=f": {state}")
+    assert has_message(result.stderr, "apply_workflow.partly_applied", error=re.compile(f".*{waiting}"))
+    simulated.after(1, lambda: setattr(simulated.nodes, "agents_hang", False))
     result = hasys("apply", "--prune", "-f", manifest)
-    assert (result.exit_code, result.stdout) == (0, "Group/web configured\nVirtualIP/web-ip created\n")
+    assert (result.exit_code, result.stdout) == (
+        0,
+        "Group/web unchanged\nGroup/mail unchanged\nVirtualIP/web-ip created\n",
+    )
 
 
-def test_wait_returns_when_objects_are_running(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
-    cluster.changes = [modified(web_group()), modified(web_ip())]
+def test_wait_returns_when_objects_are_running(hasys: Run, simulated: SimulatedCluster, manifest: Path) -> None:
     assert hasys("apply", "-f", manifest, "--wait").exit_code == 0
+    assert simulated.get("VirtualIP", "web-ip", "web").status.state == "Running"
 
 
-def test_wait_timeout_exits_with_4_after_change_is_applied(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
-    cluster.changes = [modified(web_group("Starting"))]
-    result = hasys("apply", "-f", manifest, "--wait", "--timeout", "30ms")
+def test_wait_timeout_exits_with_4_after_change_is_applied(
+    hasys: Run, simulated: SimulatedCluster, manifest: Path
+) -> None:
+    simulated.nodes.agents_hang = True
+    result = hasys("apply", "-f", manifest, "--wait", "--timeout", "3s")
     assert result.exit_code == 4
     assert "Group/web created" in result.stdout
     assert "Group/web is Starting" in result.stderr
 
 
 def test_wait_with_unreachable_servers_exits_with_4_after_change_is_applied(
-    hasys: Run, cluster: FakeCluster, manifest: Path
+    hasys: Run, store: SimulatedCluster, manifest: Path
 ) -> None:
-    cluster.watch_error = Unreached("no server reached")
+    store.fail_requests(Unreached("no server reached"), api.WatchRequest)
     result = hasys("apply", "-f", manifest, "--wait")
     assert "Group/web created" in result.stdout
     assert (result.exit_code, result.stderr) == (
@@ -170,29 +184,26 @@ def test_wait_with_unreachable_servers_exits_with_4_after_change_is_applied(
     ],
 )
 def test_invalid_manifest_is_refused_locally_with_file_line_and_field(
-    hasys: Run, cluster: FakeCluster, manifest: Path, text: str, message: str
+    hasys: Run, store: SimulatedCluster, manifest: Path, text: str, message: str
 ) -> None:
     manifest.write_text(text)
     result = hasys("apply", "-f", manifest)
     assert result.exit_code == 1
     assert message in result.stderr
     assert str(manifest) in result.stderr
-    assert cluster.applied == []
+    assert apply_requests(store) == []
 
 
 def test_server_validation_error_is_reported_with_file_and_line(
-    hasys: Run, cluster: FakeCluster, manifest: Path, monkeypatch: pytest.MonkeyPatch
+    hasys: Run, store: SimulatedCluster, manifest: Path
 ) -> None:
-    async def refuse(*_: object, **__: object) -> api.ApplyResponse:
-        raise Invalid([Fault(Ref("Group", "", "web"), "spec.nodes[1].name", "no node n2: use n1 or n3")])
-
-    monkeypatch.setattr(cluster, "apply", refuse)
+    manifest.write_text(WEB_MANIFEST.replace("n2", "n9"))
     result = hasys("apply", "-f", manifest)
     assert result.exit_code == 1
-    assert result.stderr == f"hasys: {manifest}:4: spec.nodes[1].name: no node n2: use n1 or n3\n"
+    assert result.stderr == f"hasys: {manifest}:4: spec.nodes[1].name: node 'n9' does not exist: use n1, n2\n"
 
 
-def test_unreadable_input_is_reported_in_one_line(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_unreadable_input_is_reported_in_one_line(hasys: Run, store: SimulatedCluster, tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     (tmp_path / "latin.yaml").write_bytes(b"kind: Group\nname: \xe9\n")
     for name, message in (
@@ -209,14 +220,14 @@ def test_unreadable_input_is_reported_in_one_line(hasys: Run, cluster: FakeClust
 # ---------------------------------------------------------------- The get and describe commands.
 
 
-def test_get_prints_plain_columns(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(web_group(), web_ip())
+def test_get_prints_plain_columns(hasys: Run, store: SimulatedCluster) -> None:
+    store.put(web_group(), web_ip())
     heading, row = hasys("get", "vip").stdout.splitlines()
     assert heading.split() == ["GROUP", "NAME", "ADDRESS", "INTERFACE", "NODE", "STATE", "AGE"]
-    assert row.split() == ["web", "web-ip", "10.77.0.100/24", "eth0", "n1", "Running", "-"]
+    assert row.split() == ["web", "web-ip", "10.77.0.100/24", "eth0", "n1", "Running", "0s"]
 
 
-def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: FakeCluster) -> None:
+def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, store: SimulatedCluster) -> None:
     """The test covers the replicas of a database, a monitor and a virtual IP."""
     states = {"n1": "Ready", "n2": "Lost"}
     nodes = [pb.Node(metadata=pb.Metadata(name=n), status=pb.NodeStatus(state=s)) for n, s in states.items()]
@@ -229,7 +240,7 @@ def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: F
     monitor = pb.Monitor(metadata=pb.Metadata(name="page", group="db"), status=mpb.MonitorStatus(nodes=results))
     address = web_ip()
     address.status.node = "n2"
-    cluster.put(*nodes, database, monitor, address)
+    store.put(web_group(), pb.Group(metadata={"name": "db"}), *nodes, database, monitor, address)
     assert "n1:Primary n2:Unknown" in hasys("get", "postgresqls").stdout
     assert "n2:Unknown" in hasys("get", "monitors").stdout
     assert has_message(hasys("get", "vip", "-o", "wide").stdout, "object_table.last_reported", state="Running")
@@ -237,21 +248,23 @@ def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: F
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_every_kind_has_its_columns(hasys: Run, cluster: FakeCluster, kind: str) -> None:
-    cluster.put(unwrap(filled_object(MessageFiller(), kind)))
+def test_every_kind_has_its_columns(hasys: Run, store: SimulatedCluster, kind: str) -> None:
+    # No write would accept the values, which are arbitrary.
+    snapshot = store_pb2.Snapshot(index=1, objects=[filled_object(MessageFiller(), kind)])
+    store.machine.restore(snapshot.index, snapshot.SerializeToString())
     assert len(hasys("get", kind, "-o", "wide").stdout.splitlines()) == 2, (
         "the columns of a resource are in its description, the others in hasys/cli/output/columns.py"
     )
 
 
 @pytest.mark.parametrize("args", ["vip web-ip", "VirtualIP web-ip", "virtualips/web-ip", "vip/web-ip -g web"])
-def test_kinds_and_names_accept_kubectl_spellings(hasys: Run, cluster: FakeCluster, args: str) -> None:
-    cluster.put(web_ip())
+def test_kinds_and_names_accept_kubectl_spellings(hasys: Run, store: SimulatedCluster, args: str) -> None:
+    store.put(web_group(), web_ip())
     assert "10.77.0.100/24" in hasys("get", *args.split()).stdout
 
 
-def test_get_json_prints_single_object_or_list(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(web_group(), web_ip())
+def test_get_json_prints_single_object_or_list(hasys: Run, store: SimulatedCluster) -> None:
+    store.put(web_group(), web_ip())
     single = json.loads(hasys("get", "group", "web", "-o", "json").stdout)
     assert (single["apiVersion"], single["kind"], single["metadata"]["name"]) == ("hasys/v1", "Group", "web")
     assert [node["priority"] for node in single["spec"]["nodes"]] == [100, 50]
@@ -259,15 +272,15 @@ def test_get_json_prints_single_object_or_list(hasys: Run, cluster: FakeCluster)
     assert [item["kind"] for item in listing["items"]] == ["Group", "VirtualIP"]
 
 
-def test_yaml_can_be_applied_again(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
-    cluster.put(web_group(), web_ip())
+def test_yaml_can_be_applied_again(hasys: Run, store: SimulatedCluster, tmp_path: Path) -> None:
+    store.put(web_group(), web_ip())
     path = tmp_path / "out.yaml"
     path.write_text(hasys("get", "all", "-o", "yaml").stdout)
     assert len(list(yaml.safe_load_all(path.read_text()))) == 2
     assert hasys("apply", "-f", path).exit_code == 0
 
 
-def test_missing_object_exits_with_1_but_empty_list_succeeds(hasys: Run, cluster: FakeCluster) -> None:
+def test_missing_object_exits_with_1_but_empty_list_succeeds(hasys: Run, store: SimulatedCluster) -> None:
     missing = hasys("get", "group", "mail")
     assert missing.exit_code == 1
     assert "Group/mail" in missing.stderr
@@ -275,21 +288,20 @@ def test_missing_object_exits_with_1_but_empty_list_succeeds(hasys: Run, cluster
     assert (empty.exit_code, empty.stdout) == (0, "")
 
 
-def test_name_used_in_two_groups_requires_group_option(hasys: Run, cluster: FakeCluster) -> None:
-    other = web_ip()
-    other.metadata.group = "mail"
-    cluster.put(web_ip(), other)
+def test_name_used_in_two_groups_requires_group_option(hasys: Run, store: SimulatedCluster) -> None:
+    other = manifest_of("VirtualIP", "web-ip", "address: 10.77.0.101/24, interface: eth0", "mail")
+    store.apply(WEB_MANIFEST, group_manifest("mail"), other)
     result = hasys("get", "vip", "web-ip")
     assert result.exit_code == 1
     assert has_message(result.stderr, "selection.ambiguous_name", groups="mail, web")
     assert hasys("get", "vip", "web-ip", "-g", "mail").exit_code == 0
 
 
-def test_watch_prints_existing_objects_once_and_then_changes(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(web_ip())
-    failed = web_ip("Failed")
-    failed.metadata.resource_version = 9
-    cluster.changes, cluster.ends_watch = [modified(failed), deleted(failed)], True
+def test_watch_prints_existing_objects_once_and_then_changes(hasys: Run, store: SimulatedCluster) -> None:
+    store.put(web_group(), web_ip())
+    store.after(1, lambda: store.put(web_ip("Failed")))
+    store.after(2, lambda: store.write({"delete": Ref("VirtualIP", "web", "web-ip").key(), "purge": True}))
+    store.press_ctrl_c_after(3)
     lines = hasys("get", "vip", "-w").stdout.splitlines()
     assert len(lines) == 4
     assert "Running" in lines[1]
@@ -297,8 +309,9 @@ def test_watch_prints_existing_objects_once_and_then_changes(hasys: Run, cluster
     assert "deleted" in lines[3]
 
 
-def test_describe_shows_defaults_state_and_events(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(
+def test_describe_shows_defaults_state_and_events(hasys: Run, store: SimulatedCluster) -> None:
+    store.put(
+        web_group(),
         web_ip(),
         make_event("DriftRepaired", Ref("VirtualIP", "web", "web-ip")),
         make_event("Other", Ref("Group", "", "x")),
@@ -310,42 +323,34 @@ def test_describe_shows_defaults_state_and_events(hasys: Run, cluster: FakeClust
     assert "Other" not in output
 
 
-def test_describe_of_a_node_shows_its_own_processes(hasys: Run, cluster: FakeCluster) -> None:
-    node = pb.Node()
-    node.metadata.name = "n1"
-    cluster.put(node)
-    cluster.view = contract_view()
-    own = cluster.view.nodes[0].figures.own
-    own.add(role="guard", pid=4711, restarts=2, memory=30 << 20).uptime.FromSeconds(75)
-    own.add(role="store")
+def test_describe_of_a_node_shows_its_own_processes(hasys: Run, simulated: SimulatedCluster) -> None:
+    figures = mpb.NodeFigures()
+    figures.own.add(role="guard", pid=4711, restarts=2, memory=30 << 20).uptime.FromSeconds(75)
+    figures.own.add(role="store")
+    simulated.status_builder.metrics.put("n1", figures)
     output = [line.split() for line in hasys("describe", "node", "n1").stdout.splitlines()]
     assert ["PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY"] in output
     assert ["guard", "4711", "75s", "2", "30", "MiB"] in output
     assert ["store", *english("status_view.process_not_running").split(), "-", "-", "-"] in output
-    cluster.view.nodes[0].ClearField("figures")
-    assert "PROCESS" not in hasys("describe", "node", "n1").stdout
+    assert "PROCESS" not in hasys("describe", "node", "n2").stdout
 
 
-def test_moving_group_is_listed_as_assigned_and_not_as_active(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(web_group("Stopping"))
+def test_moving_group_is_listed_as_assigned_and_not_as_active(hasys: Run, store: SimulatedCluster) -> None:
+    store.put(web_group("Stopping"))
     heading, _ = hasys("get", "groups").stdout.splitlines()
     assert "ASSIGNED" in heading
     assert "ACTIVE" not in heading
 
 
-def test_node_list_omits_columns_that_only_status_knows(hasys: Run, cluster: FakeCluster) -> None:
-    node = pb.Node()
-    node.metadata.name = "n1"
-    cluster.put(node)
+def test_node_list_omits_columns_that_only_status_knows(hasys: Run, store: SimulatedCluster) -> None:
     assert "VERSION" not in hasys("get", "nodes", "-o", "wide").stdout
 
 
-def test_watch_rows_align_with_table_columns(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(web_group())
-    failed = web_group("Failed")
-    failed.metadata.resource_version = 9
-    cluster.changes = [modified(failed), deleted(failed)]
-    cluster.ends_watch = True
+def test_watch_rows_align_with_table_columns(hasys: Run, store: SimulatedCluster) -> None:
+    store.put(web_group())
+    store.after(1, lambda: store.put(web_group("Failed")))
+    store.after(2, lambda: store.write({"delete": Ref("Group", "", "web").key(), "purge": True}))
+    store.press_ctrl_c_after(3)
     heading, first_row, changed_row, deleted_row = hasys("get", "groups", "-w").stdout.splitlines()
     for column in ("MODE", "PHASE", "EPOCH", "NODES", "AGE"):
         begin = heading.index(column)
@@ -353,9 +358,9 @@ def test_watch_rows_align_with_table_columns(hasys: Run, cluster: FakeCluster) -
         assert " " not in {line[begin] for line in (first_row, changed_row, deleted_row)}
 
 
-def test_initially_empty_watch_prints_heading_before_first_row(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.changes = [modified(web_group())]
-    cluster.ends_watch = True
+def test_initially_empty_watch_prints_heading_before_first_row(hasys: Run, store: SimulatedCluster) -> None:
+    store.after(1, lambda: store.write({"put_spec": pb.Object(group=web_group())}))
+    store.press_ctrl_c_after(2)
     heading, line = hasys("get", "groups", "-w").stdout.splitlines()
     assert heading.startswith("NAME")
     assert line.startswith("web")
@@ -365,17 +370,17 @@ def test_initially_empty_watch_prints_heading_before_first_row(hasys: Run, clust
 # ---------------------------------------------------------------- The delete command.
 
 
-def test_delete_waits_until_the_object_is_gone(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(web_ip())
-    cluster.changes = [deleted(web_ip())]
+def test_delete_waits_until_the_object_is_gone(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.apply(WEB_MANIFEST)
     result = hasys("delete", "vip/web-ip")
     assert (result.exit_code, result.stdout) == (0, "VirtualIP/web-ip deleted\n")
-    assert cluster.deleted == [Ref("VirtualIP", "web", "web-ip")]
+    assert deletions(simulated) == [Ref("VirtualIP", "web", "web-ip")]
+    assert simulated.names("VirtualIP") == []
 
 
-def test_delete_exits_with_4_when_completion_cannot_be_observed(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(web_ip())
-    cluster.watch_error = Unreached("no server reached")
+def test_delete_exits_with_4_when_completion_cannot_be_observed(hasys: Run, store: SimulatedCluster) -> None:
+    store.put(web_group(), web_ip())
+    store.fail_requests(Unreached("no server reached"), api.WatchRequest)
     result = hasys("delete", "vip/web-ip")
     assert (result.exit_code, result.stdout) == (4, "VirtualIP/web-ip deleted\n")
     assert english("object_wait.deletion_unconfirmed") + ": no server reached" in result.stderr
@@ -383,95 +388,89 @@ def test_delete_exits_with_4_when_completion_cannot_be_observed(hasys: Run, clus
 
 @pytest.mark.parametrize(("before", "status"), [(0, 3), (1, 4)])
 def test_delete_of_several_exits_with_3_only_when_nothing_was_deleted(
-    hasys: Run, cluster: FakeCluster, manifest: Path, monkeypatch: pytest.MonkeyPatch, before: int, status: int
+    hasys: Run, store: SimulatedCluster, manifest: Path, monkeypatch: pytest.MonkeyPatch, before: int, status: int
 ) -> None:
     second_manifest = manifest.parent / "more.yaml"
     second_manifest.write_text(WEB_MANIFEST.split("---\n")[0].replace("web", "mail"))
     monkeypatch.setattr("hasys.api.client.load_context", lambda _: None)
     monkeypatch.setattr("hasys.cli.connection_diagnosis.diagnose_unreachable", lambda _: "")
-    deleted_refs: list[Ref] = []
+    store.apply(WEB_MANIFEST, second_manifest.read_text())
 
-    async def delete(ref: Ref) -> api.DeleteResponse:
-        if len(deleted_refs) == before:
+    def lose_servers(request: Message) -> None:
+        if len(deletions(store)) == before and isinstance(request, api.DeleteRequest):
             raise Unreached("no server reached")
-        deleted_refs.append(ref)
-        return api.DeleteResponse()
 
-    monkeypatch.setattr(cluster, "delete", delete)
+    store.before_request = lose_servers
     result = hasys("delete", "-f", manifest, "-f", second_manifest)
     assert result.exit_code == status, result.output
     assert len(result.stdout.splitlines()) == before
     assert (has_message(result.stderr, "apply_workflow.repeat_to_delete")) == (before > 0)
 
 
-def test_delete_of_manifest_cascades_from_group_to_resources(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
-    cluster.put(web_group(), web_ip())
+def test_delete_of_manifest_cascades_from_group_to_resources(
+    hasys: Run, store: SimulatedCluster, manifest: Path
+) -> None:
+    store.put(web_group(), web_ip())
     result = hasys("delete", "-f", manifest, "--no-wait")
     assert result.stdout == "Group/web deleted\nVirtualIP/web-ip deleted\n"
-    assert cluster.deleted == [Ref("Group", "", "web")]
+    assert deletions(store) == [Ref("Group", "", "web")]
 
 
-def test_delete_needs_only_kind_and_name_in_manifest(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.put(web_group())
+def test_delete_needs_only_kind_and_name_in_manifest(hasys: Run, store: SimulatedCluster) -> None:
+    store.put(web_group())
     brief = "{apiVersion: hasys/v1, kind: Group, metadata: {name: web}}"
     assert hasys("delete", "-f", "-", "--no-wait", text=brief).stdout == "Group/web deleted\n"
     nameless = hasys("delete", "-f", "-", text="{apiVersion: hasys/v1, kind: Group, metadata: {}}")
     assert (nameless.exit_code, "metadata.name" in nameless.stderr) == (1, True)
 
 
-def test_delete_reports_only_existing_objects_as_deleted(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
-    cluster.put(web_group())
+def test_delete_reports_only_existing_objects_as_deleted(
+    hasys: Run, simulated: SimulatedCluster, manifest: Path
+) -> None:
+    simulated.apply(group_manifest("web"))
     first = hasys("delete", "-f", manifest, "--no-wait")
     assert (first.exit_code, first.stdout) == (1, "Group/web deleted\n")
     assert (
         first.stderr
         == "hasys: " + english("apply_workflow.not_found_in_group", ref="VirtualIP/web-ip", group="web") + "\n"
     )
-    cluster.objects.clear()
+    simulated.sleep(1)
     again = hasys("delete", "-f", manifest, "--no-wait")
     assert (again.exit_code, again.stdout) == (1, "")
     assert len(again.stderr.splitlines()) == 2
 
 
 def test_delete_with_ignore_not_found_succeeds_for_missing_objects(
-    hasys: Run, cluster: FakeCluster, manifest: Path
+    hasys: Run, simulated: SimulatedCluster, manifest: Path
 ) -> None:
-    cluster.put(web_ip())
+    simulated.apply(WEB_MANIFEST)
+    manifest.write_text(group_manifest("mail") + "---\n" + WEB_MANIFEST.split("---\n")[1])
     args = ["delete", "-f", manifest, "--no-wait", "--ignore-not-found"]
     dry = hasys(*args, "--dry-run")
-    assert (dry.exit_code, dry.stdout, cluster.deleted) == (0, "VirtualIP/web-ip deleted (dry run)\n", [])
+    assert (dry.exit_code, dry.stdout, deletions(simulated)) == (0, "VirtualIP/web-ip deleted (dry run)\n", [])
     output = json.loads(hasys(*args, "-o", "json").stdout)
     assert [(item["name"], item["action"], item["after"]) for item in output["objects"]] == [
         ("web-ip", "deleted", None)
     ]
-    assert cluster.deleted == [Ref("VirtualIP", "web", "web-ip")]
-    cluster.objects.clear()
+    simulated.sleep(1)
+    assert (simulated.names("Group"), simulated.names("VirtualIP")) == (["web"], [])
     again = hasys(*args, "-o", "json")
     assert (again.exit_code, json.loads(again.stdout)) == (0, {"objects": [], "warnings": []})
 
 
 def test_dependents_are_deleted_before_their_dependencies(
-    hasys: Run, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    hasys: Run, simulated: SimulatedCluster, tmp_path: Path
 ) -> None:
-    path = tmp_path / "part.yaml"
-    spec = "spec: {duration: 1s, after: [web-ip]}\n"
-    delay = "---\napiVersion: hasys/v1\nkind: Delay\nmetadata: {name: settle, group: web}\n" + spec
+    path, delay = tmp_path / "part.yaml", manifest_of("Delay", "settle", "duration: 1s, after: [web-ip]", "web")
+    simulated.apply(WEB_MANIFEST, delay)
     path.write_text(WEB_MANIFEST.split("---\n")[1] + delay)
-    order: list[str] = []
-
-    async def delete(ref: Ref) -> api.DeleteResponse:
-        if ref.name == "web-ip" and "settle" not in order:
-            raise Invalid([Fault(ref, "", english("validation.resource_has_dependents", names="settle"))])
-        order.append(ref.name)
-        return api.DeleteResponse()
-
-    monkeypatch.setattr(cluster, "delete", delete)
     assert hasys("delete", "-f", path, "--no-wait").exit_code == 0
-    assert order == ["settle", "web-ip"]
+    events = (obj.event for obj in simulated.machine.list("Event"))
+    assert [event.regarding.name for event in events if event.reason == "ObjectDeleted"] == ["settle", "web-ip"]
 
 
 def test_delete_without_exactly_one_selection_is_a_usage_error(
-    hasys: Run, cluster: FakeCluster, manifest: Path
+    hasys: Run, store: SimulatedCluster, manifest: Path
 ) -> None:
     for args in (["delete"], ["delete", "vip"], ["delete", "vip", "x", "-f", str(manifest)]):
         assert hasys(*args).exit_code == 2
@@ -480,14 +479,14 @@ def test_delete_without_exactly_one_selection_is_a_usage_error(
 # ---------------------------------------------------------------- The events and history commands.
 
 
-def test_events_are_oldest_first_and_json_carries_cause_epoch_and_duration(hasys: Run, cluster: FakeCluster) -> None:
+def test_events_are_oldest_first_and_json_carries_cause_epoch_and_duration(hasys: Run, store: SimulatedCluster) -> None:
     late, early = (
         make_event("GroupRunning", Ref("Group", "", "web"), 8),
         make_event("FailoverStarted", Ref("Group", "", "web"), 3),
     )
     late.duration.FromMilliseconds(1100)
     late.epoch = 4
-    cluster.put(late, early)
+    store.put(early, late)
     rows = json.loads(hasys("events", "-g", "web", "-o", "json").stdout)
     assert [row["reason"] for row in rows] == ["FailoverStarted", "GroupRunning"]
     assert (rows[1]["duration"], rows[1]["epoch"]) == ("1.1s", 4)
@@ -495,7 +494,7 @@ def test_events_are_oldest_first_and_json_carries_cause_epoch_and_duration(hasys
 
 
 @pytest.mark.parametrize("command", [("events", "-g"), ("history",)])
-def test_unknown_group_is_refused_in_one_line(hasys: Run, cluster: FakeCluster, command: tuple[str, ...]) -> None:
+def test_unknown_group_is_refused_in_one_line(hasys: Run, store: SimulatedCluster, command: tuple[str, ...]) -> None:
     result = hasys(*command, "wbe")
     assert (result.exit_code, result.stdout) == (1, "")
     assert has_message(result.stderr, "cli_status.group_not_found", group="wbe")
@@ -504,17 +503,16 @@ def test_unknown_group_is_refused_in_one_line(hasys: Run, cluster: FakeCluster, 
 
 @pytest.mark.parametrize("command", [("events", "-g"), ("history",)])
 def test_new_group_has_empty_history_and_deleted_group_keeps_its_history(
-    hasys: Run, cluster: FakeCluster, command: tuple[str, ...]
+    hasys: Run, store: SimulatedCluster, command: tuple[str, ...]
 ) -> None:
-    cluster.put(web_group())
+    store.put(web_group())
     assert hasys(*command, "web").exit_code == 0
     event = pb.Event(reason="GroupAssigned", regarding=pb.Key(kind="Group", name="old"))
-    event.metadata.name = "e1"
-    cluster.put(event)
+    store.put(event)
     assert "GroupAssigned" in hasys(*command, "old").stdout
 
 
-def test_history_merges_operations_and_moves_chronologically(hasys: Run, cluster: FakeCluster) -> None:
+def test_history_merges_operations_and_moves_chronologically(hasys: Run, store: SimulatedCluster) -> None:
     operation = pb.Operation()
     operation.metadata.name = "switchover-1"
     operation.spec.type, operation.spec.group, operation.spec.actor = pb.OperationSpec.Switchover, "web", "admin"
@@ -525,7 +523,7 @@ def test_history_merges_operations_and_moves_chronologically(hasys: Run, cluster
         make_event("DriftRepaired", Ref("Group", "", "web"), 4),
     )
     moved.time.FromSeconds(1_000_001)
-    cluster.put(operation, moved, other)
+    store.put(operation, moved, other)
     rows = json.loads(hasys("history", "web", "-o", "json").stdout)
     assert [(row["what"], row["actor"]) for row in rows] == [("Switchover", "admin"), ("MoveStarted", "")]
     assert "Switchover" in hasys("history").stdout
