@@ -10,8 +10,8 @@ import pytest
 
 from hasys.cli import exit_codes
 from hasys.model.errors import Unreached
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
@@ -75,7 +75,7 @@ def test_offline_never_contacts_a_configured_cluster(hasys: Run, monkeypatch: py
     assert hasys("apply", "-f", "-", "--offline", text=GROUP).exit_code == 0
 
 
-def test_dry_run_uses_a_configured_cluster(hasys: Run, cluster: FakeCluster) -> None:
+def test_dry_run_uses_a_configured_cluster(hasys: Run, simulated: SimulatedCluster) -> None:
     assert "(dry run)" in hasys("apply", "-f", "-", "--dry-run", text=GROUP).stdout
 
 
