@@ -6,17 +6,35 @@ import re
 
 import pytest
 
-from hasys.api.schema.errors import Fault, Invalid
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration, format_elapsed
 from hasys.model.errors import HasysError, NoMajority, TimedOut, Unavailable, Unknown, Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster, operation_ends
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import WEB_MANIFEST, group_manifest, manifest_of
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, has_message, pattern
 
 Spec = pb.OperationSpec
+
+
+@pytest.fixture(autouse=True)
+def web(simulated: SimulatedCluster) -> None:
+    """Run the group web on n1."""
+    simulated.apply(WEB_MANIFEST, manifest_of("Application", "web-app", "run: {command: [/bin/app]}", "web"))
+
+
+def stored_specs(cluster: SimulatedCluster) -> list[Spec]:
+    """Return the specs of the stored operations, without the actor that the server adds."""
+    specs = [Spec.FromString(operation.spec.SerializeToString()) for operation in cluster.operations()]
+    for spec in specs:
+        spec.ClearField("actor")
+    return specs
+
+
+def last_name(cluster: SimulatedCluster) -> str:
+    return cluster.operations()[-1].metadata.name
 
 
 @pytest.mark.parametrize(
@@ -44,57 +62,72 @@ Spec = pb.OperationSpec
         ("undrain n1", Spec(type=Spec.Undrain, node="n1")),
     ],
 )
-def test_each_command_requests_its_operation(hasys: Run, cluster: FakeCluster, command: str, spec: Spec) -> None:
-    cluster.changes = [operation_ends("Running"), operation_ends("Succeeded", milliseconds=140)]
+def test_each_command_requests_its_operation(hasys: Run, simulated: SimulatedCluster, command: str, spec: Spec) -> None:
+    if spec.type == Spec.FenceConfirm:
+        simulated.nodes.cut_power("n1", boots=False)
+        simulated.sleep(10)
+    elif spec.type == Spec.Start:
+        assert hasys("stop", "web").exit_code == 0
+    earlier = stored_specs(simulated)
     result = hasys(*command.split())
     assert result.exit_code == 0, result.output
-    assert cluster.operations == [spec]
-    assert has_message(result.stdout, "cli_operation.done_in", duration="140ms")
+    assert stored_specs(simulated) == [*earlier, spec]
+    if elapsed := format_elapsed(simulated.operations()[-1].status.duration):
+        assert has_message(result.stdout, "cli_operation.done_in", duration=elapsed)
+    else:
+        assert has_message(result.stdout, "cli_operation.done")
 
 
+@pytest.mark.parametrize(("options", "answer"), [((), "y\n"), (("--accept-mixture",), None)])
 def test_failover_to_inconsistent_replica_needs_second_confirmation(
-    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+    hasys: Run,
+    simulated: SimulatedCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    options: tuple[str, ...],
+    answer: str | None,
 ) -> None:
     monkeypatch.setattr("hasys.cli.commands.operations._is_interactive", lambda: True)
-    cluster.forecasts[""] = api.WhatIfResponse(refused=True, needs="acceptMixture")
-    cluster.changes = [operation_ends("Succeeded")]
+    simulated.apply(manifest_of("ReplicatedDirectory", "files", "path: /var/www", "web"))
+    simulated.nodes.agents_hang = True
+    with simulated.nodes.editing(Ref("Group", "", "web")) as status:
+        del status.directories.members["n2"]
+    with simulated.nodes.editing(Ref("ReplicatedDirectory", "web", "files")) as status:
+        status.copies["n2"].directory.notes.joining = True
     forced = ("failover", "web", "--force", "--accept-loss", "--to", "n2")
     assert hasys(*forced, text="n\n").exit_code == 1
-    assert not cluster.operations
-    confirmed = hasys(*forced, text="y\n")
-    assert has_message(confirmed.stderr, "cli_failover.confirm_inconsistent", node="n2")
-    assert hasys(*forced, "--accept-mixture").exit_code == 0
+    assert not simulated.operations()
+    simulated.before_request = lambda request: setattr(simulated.nodes, "agents_hang", not simulated.operations())
+    result = hasys(*forced, *options, text=answer)
+    assert result.exit_code == 0, result.output
+    assert has_message(result.stderr, "cli_failover.confirm_inconsistent", node="n2") == (not options)
     expected = Spec(type=Spec.Failover, group="web", node="n2", force=True, accept_loss=True, accept_mixture=True)
-    assert cluster.operations == [expected, expected]
+    assert stored_specs(simulated) == [expected]
 
 
-def test_failed_operation_exits_with_1_and_reason(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.changes = [operation_ends("Failed", "n2 is not ready")]
-    result = hasys("switchover", "web", "--to", "n2")
+def test_failed_operation_exits_with_1_and_reason(hasys: Run, simulated: SimulatedCluster) -> None:
+    result = hasys("switchover", "web", "--to", "n1")
     assert result.exit_code == 1
-    assert (
-        result.stderr
-        == "hasys: "
-        + english("cli_operation.failed", operation="switchover of web to n2", message="n2 is not ready")
-        + "\n"
+    failure = english("cli_operation.failed", operation="switchover of web to n1", message="web is already on n1")
+    assert result.stderr == f"hasys: {failure}\n"
+
+
+def test_timeout_exits_with_4_and_reports_progress(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.apply(
+        group_manifest("shop", "mode: Farm"), manifest_of("Application", "app", "run: {command: [/bin/app]}", "shop")
     )
-
-
-def test_timeout_exits_with_4_and_reports_progress(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.changes = [operation_ends("Running", "web-app stops on n1")]
-    result = hasys("switchover", "web", "--timeout", "50ms")
+    simulated.nodes.agents_hang = True
+    result = hasys("restart", "shop", "--timeout", "5s")
     assert result.exit_code == 4
     assert has_message(
         result.stderr,
         "operation_wait.still_pending",
-        description="switchover of web",
-        state="Running (web-app stops on n1)",
-        name="op-1",
+        description="restart of shop",
+        state="Running (0 of 2 nodes restarted)",
+        name=last_name(simulated),
     )
 
 
-def test_refused_operation_reports_reason(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.connect_error = Invalid([Fault(Ref("Operation", "", "drain-1"), "spec.node", "node 'n9' does not exist")])
+def test_refused_operation_reports_reason(hasys: Run, simulated: SimulatedCluster) -> None:
     assert (
         hasys("drain", "n9").stderr
         == "hasys: "
@@ -103,8 +136,8 @@ def test_refused_operation_reports_reason(hasys: Run, cluster: FakeCluster) -> N
     )
 
 
-def test_refusal_without_quorum_mentions_majority(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.connect_error = Unavailable("n1 and n2 do not answer")
+def test_refusal_without_quorum_mentions_majority(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.fail_requests(Unavailable("n1 and n2 do not answer"))
     result = hasys("failover", "web", "--force", "--to", "n2")
     assert result.exit_code == 1
     assert (
@@ -120,58 +153,65 @@ def test_refusal_without_quorum_mentions_majority(hasys: Run, cluster: FakeClust
     )
 
 
-def test_failover_requires_force_flag(hasys: Run, cluster: FakeCluster) -> None:
+def test_failover_requires_force_flag(hasys: Run, simulated: SimulatedCluster) -> None:
     result = hasys("failover", "web", "--to", "n2")
     assert result.exit_code == 2
     assert has_message(result.stderr, "cli_failover.force_required", group="web", node="n2")
-    assert cluster.operations == []
+    assert simulated.operations() == []
 
 
-def test_fence_confirm_prompts_and_does_nothing_when_declined(hasys: Run, cluster: FakeCluster) -> None:
+def test_fence_confirm_prompts_and_does_nothing_when_declined(hasys: Run, simulated: SimulatedCluster) -> None:
     result = hasys("fence-confirm", "n1", text="n\n")
     assert result.exit_code == 1
-    assert cluster.operations == []
+    assert simulated.operations() == []
     assert has_message(result.stderr, "cli_fence_confirm.confirm")
     assert result.stderr.endswith("hasys: " + english("cli.not_confirmed") + "\n")
 
 
 @pytest.mark.parametrize("timeout", ["10", "soon", "-1s"])
-def test_invalid_duration_is_a_usage_error(hasys: Run, cluster: FakeCluster, timeout: str) -> None:
+def test_invalid_duration_is_a_usage_error(hasys: Run, simulated: SimulatedCluster, timeout: str) -> None:
     assert hasys("pause", "web", "--timeout", timeout).exit_code == 2
 
 
-def test_timeout_reports_blocking_resource(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.changes = [operation_ends("Running")]
-    web = cluster.view.groups.add(name="web", phase="Stopping", reason="n1 stops it, then n2 starts it")
-    web.resources.add(kind="Application", name="web-app", node="n1", state="Stopping", message="ignores SIGTERM")
-    web.resources.add(kind="VirtualIP", name="web-ip", node="n1", state="Running")
-    result = hasys("switchover", "web", "--timeout", "50ms")
+def test_timeout_reports_blocking_resource(hasys: Run, simulated: SimulatedCluster) -> None:
+    def report_stopping() -> None:
+        with simulated.nodes.editing(Ref("Application", "web", "web-app")) as status:
+            status.state, status.message = "Stopping", "ignores SIGTERM"
+
+    simulated.nodes.agents_hang = True
+    simulated.after(1, report_stopping)
+    result = hasys("switchover", "web", "--timeout", "5s")
     assert result.exit_code == 4
-    blocker = "n1 stops it, then n2 starts it; Application/web-app is Stopping on n1: ignores SIGTERM"
+    reason = simulated.get("Group", "web").status.reason
+    assert reason.startswith("stopping on n1, then starting on n2")
+    blocker = f"{reason}; Application/web-app is Stopping on n1: ignores SIGTERM"
     assert has_message(
         result.stderr,
         "operation_wait.still_pending",
         description="switchover of web",
         state=f"Running ({blocker})",
-        name="op-1",
+        name=last_name(simulated),
     )
 
 
-def test_resolve_reports_role_of_node(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.changes = [operation_ends("Succeeded", "web is Running on n2", milliseconds=140)]
+def test_resolve_reports_role_of_node(hasys: Run, simulated: SimulatedCluster) -> None:
     result = hasys("resolve", "web", "--node", "n1", "--role", "standby")
     assert (
         result.stdout
-        == english("cli_operation.done_in", operation="resolve of web with n1 as standby", duration="140ms")
+        == english(
+            "cli_operation.done_in",
+            operation="resolve of web with n1 as standby",
+            duration=format_elapsed(simulated.operations()[0].status.duration),
+        )
         + ": web is Running on n2\n"
     )
 
 
-def test_fence_confirm_prints_error_on_new_line_at_end_of_input(hasys: Run, cluster: FakeCluster) -> None:
+def test_fence_confirm_prints_error_on_new_line_at_end_of_input(hasys: Run, simulated: SimulatedCluster) -> None:
     result = hasys("fence-confirm", "n1", text="")
     assert result.exit_code == 1
     assert result.stderr.splitlines()[-1] == "hasys: " + english("cli.not_confirmed")
-    assert cluster.operations == []
+    assert simulated.operations() == []
 
 
 WATCH_ERRORS = [
@@ -185,91 +225,100 @@ WATCH_ERRORS = [
 
 @pytest.mark.parametrize("error", WATCH_ERRORS)
 def test_stored_operation_with_unknown_outcome_exits_with_4_and_its_name(
-    hasys: Run, cluster: FakeCluster, error: HasysError
+    hasys: Run, simulated: SimulatedCluster, error: HasysError
 ) -> None:
-    cluster.watch_error = error
+    simulated.fail_requests(error, api.WatchRequest)
     result = hasys("switchover", "web", "--to", "n2")
-    assert len(cluster.operations) == 1
+    assert len(simulated.operations()) == 1
     assert result.exit_code == 4
-    stored = english("operation_wait.stored", description="switchover of web to n2", name="op-1", state="Pending")
+    stored = english(
+        "operation_wait.stored", description="switchover of web to n2", name=last_name(simulated), state="Pending"
+    )
     assert (
         result.stderr
-        == "hasys: " + english("operation_wait.result_unknown", stored=stored, error=error, name="op-1") + "\n"
+        == "hasys: "
+        + english("operation_wait.result_unknown", stored=stored, error=error, name=last_name(simulated))
+        + "\n"
     )
 
 
-def test_stored_operation_with_unknown_outcome_reports_last_state(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.changes, cluster.watch_error = [operation_ends("Running")], Unknown("connection reset")
+def test_stored_operation_with_unknown_outcome_reports_last_state(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.nodes.agents_hang = True
+
+    def lose_connection() -> None:
+        simulated.stream_error, simulated.nodes.agents_hang = Unknown("connection reset"), False
+
+    simulated.after(1, lose_connection)
     assert has_message(
         hasys("drain", "n1").stderr,
         "operation_wait.result_unknown",
-        stored=re.compile(pattern("operation_wait.stored", name="op-1", state="Running")),
+        stored=re.compile(pattern("operation_wait.stored", name=last_name(simulated), state="Running")),
     )
 
 
-def test_command_suggested_for_stored_operation_works(hasys: Run, cluster: FakeCluster) -> None:
-    operation = pb.Operation(spec=Spec(type=Spec.Drain, node="n1"))
-    operation.metadata.name = "op-1"
-    cluster.put(operation)
-    result = hasys("get", "operation", "op-1")
+def test_command_suggested_for_stored_operation_works(hasys: Run, simulated: SimulatedCluster) -> None:
+    assert hasys("drain", "n1").exit_code == 0
+    result = hasys("get", "operation", last_name(simulated))
     assert result.exit_code == 0, result.output
-    assert "op-1" in result.stdout
+    assert last_name(simulated) in result.stdout
 
 
-def test_stored_run_with_unknown_outcome_exits_with_4_and_its_name(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.watch_error = Unreached("no server reached")
+def test_stored_run_with_unknown_outcome_exits_with_4_and_its_name(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.fail_requests(Unreached("no server reached"), api.WatchRequest)
     result = hasys("run", "n1", "--", "true")
     assert result.exit_code == 4
     assert has_message(
         result.stderr,
         "operation_wait.result_unknown",
-        stored=english("operation_wait.stored", description="run of n1", name="op-1", state="Pending"),
+        stored=english("operation_wait.stored", description="run of n1", name=last_name(simulated), state="Pending"),
         error="no server reached",
     )
 
 
-def test_pause_accepts_duration_or_end_time(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.changes = [operation_ends("Succeeded")]
+def test_pause_accepts_duration_or_end_time(hasys: Run, simulated: SimulatedCluster) -> None:
     assert hasys("pause", "web", "--for", "2h").exit_code == 0
-    assert hasys("pause", "web", "--until", "2030-01-01 06:00Z").exit_code == 0
-    first, second = cluster.operations
-    assert (first.lasts.seconds, second.until.ToJsonString()) == (7200, "2030-01-01T06:00:00Z")
+    assert hasys("pause", "web", "--until", "2030-04-01 06:00Z").exit_code == 0
+    first, second = simulated.operations()
+    assert first.spec.until.seconds - first.status.started.seconds == 7200
+    assert second.spec.until.ToJsonString() == "2030-04-01T06:00:00Z"
     assert hasys("pause", "web", "--for", "2h", "--until", "06:00").exit_code == 2
 
 
-def test_scheduled_switchover_is_stored_and_prints_how_to_cancel(hasys: Run, cluster: FakeCluster) -> None:
-    result = hasys("switchover", "web", "n2", "--at", "2030-01-01 02:00Z")
+def test_scheduled_switchover_is_stored_and_prints_how_to_cancel(hasys: Run, simulated: SimulatedCluster) -> None:
+    result = hasys("switchover", "web", "n2", "--at", "2030-04-01 02:00Z")
     assert result.exit_code == 0, result.output
-    assert cluster.operations[0].at.ToJsonString() == "2030-01-01T02:00:00Z"
+    assert simulated.operations()[0].spec.at.ToJsonString() == "2030-04-01T02:00:00Z"
     assert has_message(
         result.stdout,
         "cli_switchover.scheduled",
         operation="switchover of web to n2",
-        time="2030-01-01 02:00:00",
-        name="op-1",
+        time="2030-04-01 02:00:00",
+        name=last_name(simulated),
     )
 
 
-def test_pending_operation_is_canceled_by_name(hasys: Run, cluster: FakeCluster) -> None:
-    waiting = pb.Operation(metadata=pb.Metadata(name="move-1"), spec=Spec(type=Spec.Switchover, group="web"))
-    cluster.put(waiting)
-    cluster.changes = [operation_ends("Succeeded")]
-    result = hasys("cancel", "move-1")
+def test_pending_operation_is_canceled_by_name(hasys: Run, simulated: SimulatedCluster) -> None:
+    assert hasys("switchover", "web", "--at", "2030-04-01 02:00Z").exit_code == 0
+    name = last_name(simulated)
+    result = hasys("cancel", name)
     assert result.exit_code == 0, result.output
-    assert cluster.operations == [Spec(type=Spec.Cancel, group="web", cancels="move-1")]
+    assert stored_specs(simulated)[1:] == [Spec(type=Spec.Cancel, group="web", cancels=name)]
+    assert simulated.get("Operation", name).status.state == "Failed"
 
 
 def test_interactive_stop_prompts_when_other_groups_depend_on_group(
-    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+    hasys: Run, simulated: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("hasys.cli.commands.operations._is_interactive", lambda: True)
-    cluster.changes = [operation_ends("Succeeded")]
+    simulated.apply(group_manifest("db"))
     assert hasys("stop", "db").exit_code == 0
-    cluster.forecasts[""] = api.WhatIfResponse(message="web depends on db")
+    assert hasys("start", "db").exit_code == 0
+    simulated.apply(group_manifest("web", "needs: [db]"))
     refused = hasys("stop", "db", text="n\n")
     assert refused.exit_code == 1
-    assert "web depends on db" in refused.stdout
+    assert refused.stdout == "these groups keep running, but cannot restart without db: web\n"
     assert has_message(refused.stderr, "cli_stop.confirm", group="db")
-    assert len(cluster.operations) == 1
+    assert len(simulated.operations()) == 2
     assert hasys("stop", "db", text="y\n").exit_code == 0
+    assert hasys("start", "db").exit_code == 0
     assert hasys("stop", "db", "--yes").exit_code == 0
