@@ -7,13 +7,13 @@ import re
 import pytest
 from rich.cells import cell_len
 
-from hasys.v1 import api_pb2 as api
+from hasys.config import Member
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import manifest_of
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message
-from tests.support.store.builders import vip
 
 pytestmark = proves("A25")
 MAX_LINES = 60
@@ -21,31 +21,25 @@ MAX_LINES = 60
 
 
 @pytest.fixture
-def two_site_cluster(cluster: FakeCluster) -> FakeCluster:
+def two_site_cluster(simulated: SimulatedCluster) -> SimulatedCluster:
     """Return a cluster with n1, n2 and a witness at the primary site, and dr1 in busan.
 
     Ten groups can run at both sites, and one can run only at the primary site.
     """
-    view = cluster.view
-    view.Clear()
-    view.cluster.name = "shop"
-    site_by_node = {"n1": "", "n2": "", "w": "", "dr1": "busan"}
-    for number, (name, site) in enumerate(site_by_node.items()):
-        role = "Witness" if name == "w" else "Voter"
-        view.nodes.add(name=name, site=site, role=role, addresses=[f"192.0.2.{11 + number}"])
-    for number in range(10):
-        view.groups.add(name=f"web-{number}", nodes={"n1": "Active", "dr1": "Standby"})
-    view.groups.add(name="print", nodes={"n1": "Active"})
-    remote_ip = vip("far", "web-0", "198.51.100.9/24")
-    remote_ip.virtual_ip.spec.nodes.append("dr1")
-    name = pb.DnsName(metadata=pb.Metadata(name="dns", group="web-0"), spec=pb.DnsNameSpec(name="shop.example.com"))
-    cluster.put(vip("near", "web-0", "192.0.2.9/24").virtual_ip, remote_ip.virtual_ip, name)  # type: ignore[arg-type]
-    return cluster
+    simulated.add_member(Member("dr1", "Observer", ("192.0.2.14",), site="busan", copies=True))
+    simulated.apply(
+        *(manifest_of("Group", f"web-{number}", "nodes: [{name: n1}, {name: dr1}]") for number in range(10)),
+        manifest_of("Group", "print", "nodes: [{name: n1}]"),
+        manifest_of("VirtualIP", "near", "address: 192.0.2.9/24, interface: eth0", "web-0"),
+        manifest_of("VirtualIP", "far", "address: 198.51.100.9/24, interface: eth0, nodes: [dr1]", "web-0"),
+    )
+    simulated.put(pb.DnsName(metadata={"name": "dns", "group": "web-0"}, spec={"name": "shop.example.com"}))
+    return simulated
 
 
 @pytest.mark.parametrize("language", ["en", "ko"])
 def test_checklist_fits_one_page_and_lists_commands_in_order(
-    hasys: Run, two_site_cluster: FakeCluster, language: str, monkeypatch: pytest.MonkeyPatch
+    hasys: Run, two_site_cluster: SimulatedCluster, language: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HASYS_LANG", language)
     page = hasys("site", "checklist", "--call", "Kim, 010-1234-5678").stdout
@@ -62,7 +56,7 @@ def test_checklist_fits_one_page_and_lists_commands_in_order(
     assert bool(re.search(r"\b(the|is|if|its|on)\b", page)) is (language == "en")
 
 
-def test_site_must_be_named_when_there_are_several(hasys: Run, two_site_cluster: FakeCluster) -> None:
-    two_site_cluster.view.nodes.append(api.NodeView(name="x1", site="jeju", role="Voter"))
+def test_site_must_be_named_when_there_are_several(hasys: Run, two_site_cluster: SimulatedCluster) -> None:
+    two_site_cluster.add_member(Member("x1", "Observer", ("192.0.2.15",), site="jeju", copies=True))
     assert has_message(hasys("site", "checklist").stderr, "cli_checklist.choose_site", sites="busan, jeju")
     assert "x1" in hasys("site", "checklist", "jeju").stdout
