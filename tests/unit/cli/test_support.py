@@ -7,16 +7,15 @@ import tarfile
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import pytest
 
 from hasys.model.errors import Refused, Unavailable
 from hasys.node.support_bundle import redact_secrets
 from hasys.v1 import api_pb2 as api
-from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster, contract_view, web_group
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import group_manifest, manifest_of
+from tests.support.cli.simulated_cluster import Process, SimulatedCluster
 from tests.support.messages import has_message
 
 
@@ -42,29 +41,31 @@ def test_environment_and_fence_options_are_always_redacted() -> None:
 
 
 @pytest.fixture
-def degraded_cluster(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+def degraded_cluster(simulated: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
     """Return a cluster in which n2 does not respond."""
-    cluster.view = contract_view()
-    cluster.view.nodes.add(name="n2", role="Voter", state="Lost")
-    program = pb.Application(metadata=pb.Metadata(name="app", group="web"))
-    program.spec.run.env["KEY"] = "hunter2"
-    cluster.put(web_group(), program)
+    simulated.apply(
+        group_manifest("web"),
+        manifest_of("Application", "app", "run: {command: [/bin/app], env: {KEY: hunter2}}", "web"),
+    )
+    simulated.nodes.cut_power("n2", boots=False)
+    simulated.sleep(10)
 
-    async def inventory(node: str, paths: Sequence[str] = ()) -> api.InventoryResponse:
+    async def inventory(_: Process, node: str, paths: Sequence[str] = ()) -> api.InventoryResponse:
         if node == "n2":
             raise Refused("n2 does not answer: no route")
         return api.InventoryResponse(node=node, users=["root"])
 
-    async def logs(node: str, *, lines: int = 0, follow: bool = False) -> AsyncIterator[api.LogsResponse]:
+    async def logs(_: Process, node: str, *, lines: int = 0, follow: bool = False) -> AsyncIterator[api.LogsResponse]:
         yield api.LogsResponse(text=b"store | password=hunter2\n")
 
-    monkeypatch.setattr(cluster, "inventory", inventory, raising=False)
-    monkeypatch.setattr(cluster, "logs", logs, raising=False)
-    return cluster
+    # These two calls examine the machine itself, which is not simulated.
+    monkeypatch.setattr(Process, "inventory", inventory)
+    monkeypatch.setattr(Process, "logs", logs)
+    return simulated
 
 
 def test_bundle_has_available_data_lists_missing_parts_and_is_private(
-    hasys: Run, degraded_cluster: FakeCluster, tmp_path: Path
+    hasys: Run, degraded_cluster: SimulatedCluster, tmp_path: Path
 ) -> None:
     file = tmp_path / "it.tar.gz"
     result = hasys("support", str(file))
@@ -81,9 +82,9 @@ def test_bundle_has_available_data_lists_missing_parts_and_is_private(
 
 
 def test_bundle_describes_this_machine_if_no_store_responds(
-    hasys: Run, cluster_dir: Path, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    hasys: Run, cluster_dir: Path, simulated: SimulatedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cluster, "status", AsyncMock(side_effect=Unavailable("no answer")))
+    simulated.fail_requests(Unavailable("no answer"))
     file = tmp_path / "it.tar.gz"
     assert (hasys("support", file).exit_code, file.exists()) == (1, False), "a workstation has nothing to collect"
 
