@@ -6,79 +6,119 @@ import json
 
 import pytest
 
-from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.api.schema.kinds import Ref
+from hasys.config import Member
 from hasys.model.errors import NoMajority
 from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster, contract_view
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import WEB_MANIFEST, group_manifest, manifest_of
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, starts_with_message
 
 
-def move_forecast() -> api.WhatIfResponse:
-    response = api.WhatIfResponse()
-    web = response.groups.add(name="web", node="n1", target="n2", alone="n1: Lost, no keep-alive")
-    web.expected.CopyFrom(duration(0.9))
-    web.longest.CopyFrom(duration(1.4))
-    web.obstacles["n3"] = web.gates["n3"] = "gate replica: 87 is less than 95"
-    return response
+@pytest.fixture(autouse=True)
+def web(simulated: SimulatedCluster) -> None:
+    """Run the group web on n1."""
+    simulated.apply(WEB_MANIFEST)
 
 
-def test_what_if_simulates_loss_of_each_node(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.view = contract_view()
-    cluster.view.nodes.add(name="w", role="Witness")
-    cluster.forecasts["n1"] = move_forecast()
-    result = hasys("what-if")
+@pytest.fixture
+def gated(simulated: SimulatedCluster) -> SimulatedCluster:
+    """Add the node n3 to the group. A precondition keeps the group from it."""
+    simulated.add_member(Member("n3", "Voter", ("192.0.2.3",)))
+    simulated.apply(
+        manifest_of(
+            "Group",
+            "web",
+            "nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}, {name: n3}], failover: {gates: [replica]}",
+        ),
+        manifest_of("Monitor", "replica", "tcp: {port: 80}, on: All", "web"),
+    )
+    with simulated.nodes.editing(Ref("Monitor", "web", "replica")) as status:
+        for node in ("n1", "n2"):
+            status.nodes[node].MergeFrom(mpb.MonitorResult(state="Ok", observed_generation=1))
+        status.nodes["n3"].MergeFrom(
+            mpb.MonitorResult(state="Failed", message="87 is less than 95", observed_generation=1)
+        )
+    simulated.sleep(1)
+    return simulated
+
+
+def test_what_if_simulates_loss_of_each_node(hasys: Run, gated: SimulatedCluster) -> None:
+    def reason(cause: str) -> str:
+        return f"{gate}; " + english("cli_what_if.not_redundant", cause=cause)
+
+    gated.add_member(Member("spare", "Observer", ("192.0.2.6",)))
+    gate, result = "n3: precondition replica: 87 is less than 95", hasys("what-if")
     assert result.exit_code == 0, result.output
     assert result.stdout.splitlines() == [
-        "LOST  GROUP  NOW  THEN  EXPECTED  AT MOST  REASON",
-        "n1    web    n1   n2    900ms     1.4s     n3: gate replica: 87 is less than 95; "
-        + english("cli_what_if.not_redundant", cause="n1: Lost, no keep-alive"),
-        "w     -      -    -     -         -        " + english("cli_what_if.no_change"),
+        "LOST   GROUP  NOW  THEN  EXPECTED  AT MOST  REASON",
+        "n1     web    n1   n2    1.155s    1.155s   " + reason(f"n1: Lost, no keep-alive; {gate}"),
+        "n2     web    n1   n1    -         -        " + reason(f"n2: Lost, no keep-alive; {gate}"),
+        "n3     web    n1   n1    -         -        " + reason("quorum would be lost without n1: n3 unreachable"),
+        "spare  -      -    -     -         -        " + english("cli_what_if.no_change"),
+        "w      web    n1   n1    -         -        " + reason("quorum would be lost without n1: w unreachable"),
     ]
 
 
-def test_json_contains_every_field_of_forecast(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.forecasts["n1"] = move_forecast()
+def test_json_contains_every_field_of_forecast(hasys: Run, gated: SimulatedCluster) -> None:
     (forecast,) = json.loads(hasys("what-if", "node/n1", "-o", "json").stdout)
     assert forecast["lost"] == "n1"
-    preconditions = {"n3": "gate replica: 87 is less than 95"}
+    preconditions = {"n3": "precondition replica: 87 is less than 95"}
+    alone = f"n1: Lost, no keep-alive; n3: {preconditions['n3']}"
     assert forecast["groups"] == [
-        {"name": "web", "node": "n1", "target": "n2", "reason": "", "alone": "n1: Lost, no keep-alive",
-         "obstacles": preconditions, "gates": preconditions, "expected": "900ms", "longest": "1.4s"},
+        {"name": "web", "node": "n1", "target": "n2", "reason": "", "alone": alone,
+         "obstacles": preconditions, "gates": preconditions, "expected": "1.155s", "longest": "1.155s"},
     ]  # fmt: skip
 
 
-def test_what_if_simulates_loss_of_one_interface(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.forecasts["n1"] = move_forecast()
+def test_what_if_simulates_loss_of_one_interface(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.status_builder.metrics.put("n1", mpb.NodeFigures(addresses={"192.0.2.1": "eth0"}))
     assert "\nn1 eth0  web    n1   n2 " in hasys("what-if", "n1", "--interface", "eth0").stdout
-    assert cluster.what_if_requests[0].unplugged == api.NodeInterface(node="n1", interface="eth0")
+    assert simulated.sent(api.WhatIfRequest)[0].unplugged == api.NodeInterface(node="n1", interface="eth0")
     assert hasys("what-if", "--interface", "eth0").exit_code == 2
 
 
 @pytest.mark.parametrize(
-    "command",
-    ["switchover web", "failover web --force --to n2", "resolve web --node n2 --role active", "fence-confirm n1",
-     "pause web", "retry web", "drain n1"],
-)  # fmt: skip
-def test_dry_run_creates_no_operation_and_needs_no_confirmation(hasys: Run, cluster: FakeCluster, command: str) -> None:
-    cluster.forecasts[""] = move_forecast()
+    ("command", "now", "then"),
+    [
+        ("switchover web", "n1", "n2"),
+        ("failover web --force --to n2", "n1", "n2"),
+        ("resolve web --node n2 --role active", "n1", "n2"),
+        ("fence-confirm n1", "-", "n2"),
+        ("pause web", "n1", "n1"),
+        ("retry web", "n1", "n1"),
+        ("drain n1", "n1", "n2"),
+    ],
+)
+def test_dry_run_creates_no_operation_and_needs_no_confirmation(
+    hasys: Run, simulated: SimulatedCluster, command: str, now: str, then: str
+) -> None:
+    if command.startswith("fence-confirm"):
+        simulated.nodes.cut_power("n1", boots=False)
     result = hasys(*command.split(), "--dry-run")
     assert result.exit_code == 0, result.output
     assert starts_with_message(result.stdout, "cli_operation.dry_run")
-    assert "web    n1   n2" in result.stdout
-    assert (len(cluster.what_if_requests), cluster.operations) == (1, [])
+    assert result.stdout.splitlines()[-1].split()[:3] == ["web", now, then]
+    assert (len(simulated.sent(api.WhatIfRequest)), simulated.operations()) == (1, [])
 
 
-def test_dry_run_shows_warning_of_database_that_would_move(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.forecasts[""], cluster.view = move_forecast(), contract_view()
-    cluster.view.groups[0].resources.add(kind="PostgreSQL", name="db", message="a move loses slots")
-    cluster.view.groups.add(name="other").resources.add(kind="PostgreSQL", name="stays", message="not concerned")
+def test_dry_run_shows_warning_of_database_that_would_move(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.apply(
+        manifest_of("PostgreSQL", "db", "cluster: 15/main", "web"),
+        group_manifest("other"),
+        manifest_of("PostgreSQL", "stays", "cluster: 15/other", "other"),
+    )
+    simulated.nodes.agents_hang = True
+    for group, name, message in (("web", "db", "a move loses slots"), ("other", "stays", "not concerned")):
+        with simulated.nodes.editing(Ref("PostgreSQL", group, name)) as status:
+            status.message = message
     assert hasys("switchover", "web", "--dry-run").stdout.endswith("\ndb: a move loses slots\n")
 
 
-def test_dry_run_of_refused_operation_exits_with_1_and_reason(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.forecasts[""] = api.WhatIfResponse(refused=True, message="web is already on n1")
+def test_dry_run_of_refused_operation_exits_with_1_and_reason(hasys: Run, simulated: SimulatedCluster) -> None:
     result = hasys("switchover", "web", "--to", "n1", "--dry-run")
     assert result.exit_code == 1
     assert (
@@ -87,13 +127,13 @@ def test_dry_run_of_refused_operation_exits_with_1_and_reason(hasys: Run, cluste
         + english("cli_operation.refused", operation="switchover of web to n1", reason="web is already on n1")
         + "\n"
     )
-    assert cluster.what_if_requests[0].operation == pb.OperationSpec(
+    assert simulated.sent(api.WhatIfRequest)[0].operation == pb.OperationSpec(
         type=pb.OperationSpec.Switchover, group="web", node="n1"
     )
 
 
-def test_dry_run_without_quorum_never_starts_override(hasys: Run, cluster: FakeCluster) -> None:
-    cluster.connect_error = NoMajority("no majority: n2 is alone")
+def test_dry_run_without_quorum_never_starts_override(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.fail_requests(NoMajority("no majority: n2 is alone"))
     result = hasys("failover", "web", "--force", "--to", "n2", "--yes", "--dry-run")
     assert result.exit_code == 1
     assert result.stderr.startswith(
