@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,90 +12,65 @@ from typing import Any
 import click
 import pytest
 
-from hasys.api.schema.errors import Invalid
-from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.kinds import Ref, ref_of
-from hasys.api.schema.validation import check_objects
 from hasys.cli.commands.volume import commands
+from hasys.config import Member
 from hasys.model import drbd_volume_config
 from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
 from hasys.node.volumes import data_import, provisioning, step_command
 from hasys.node.volumes import host_drbd_inspection as volumes_host
-from hasys.v1 import api_pb2 as api
-from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.cli.fake_volumes import PLAN, FakeVolumeCluster, respond_ready, use_cluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import group_manifest
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_volumes import PLAN, VolumeSteps, respond_ready, volume_manifest
 from tests.support.messages import has_message, pattern
-from tests.support.store.builders import CommandLog
 
 CREATE_ARGS = ("volume", "create", "data", "-g", "db", "--mount", "/srv/db")
 
 
 @proves("D1")
-def test_create_uses_minor_and_port_that_are_free_on_both_nodes(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes = FakeVolumeCluster(respond_ready)
-    use_cluster(monkeypatch, nodes)
+def test_create_uses_minor_and_port_that_are_free_on_both_nodes(hasys: Run, simulated: SimulatedCluster) -> None:
+    nodes = VolumeSteps(simulated, respond_ready)
     result = hasys(*CREATE_ARGS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data")
     assert result.exit_code == 0, result.output
     assert sorted(nodes.steps[:2]) == ["check n1", "check n2"]
     assert sorted(nodes.steps[2:4]) == ["make n1", "make n2"]
     assert nodes.steps[4:] == ["first n1"]
-    volume = nodes.objects[Ref("ReplicatedVolume", "db", "data")].replicated_volume
+    volume = simulated.get("ReplicatedVolume", "data", "db")
     assert (volume.spec.drbd_resource, volume.spec.device, volume.spec.mount_point) == ("data", "/dev/drbd2", "/srv/db")
-    assert [node.name for node in nodes.objects[Ref("Group", "", "db")].group.spec.nodes] == ["n1", "n2"]
+    assert [node.name for node in simulated.get("Group", "db").spec.nodes] == ["n1", "n2"]
 
 
-def test_new_group_gets_the_two_nodes_of_one_site(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes = FakeVolumeCluster(respond_ready)
-    remote_node = pb.Node(metadata=pb.Metadata(name="dr1"))
-    remote_node.spec.role, remote_node.spec.site = pb.NodeSpec.Observer, "busan"
-    nodes.put(remote_node)
-    use_cluster(monkeypatch, nodes)
+def test_new_group_gets_the_two_nodes_of_one_site(hasys: Run, simulated: SimulatedCluster) -> None:
+    VolumeSteps(simulated, respond_ready)
+    simulated.add_member(Member("dr1", "Observer", ("192.0.2.5",), site="busan", copies=True))
     assert hasys(*CREATE_ARGS, "--disk", "/dev/sdb1").exit_code == 0
-    assert [node.name for node in nodes.objects[Ref("Group", "", "db")].group.spec.nodes] == ["n1", "n2"]
+    assert [node.name for node in simulated.get("Group", "db").spec.nodes] == ["n1", "n2"]
 
 
-def test_second_volume_can_be_created_in_same_group(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes, store = FakeVolumeCluster(respond_ready), CommandLog()
-    use_cluster(monkeypatch, nodes)
-    store.must_put(*nodes.objects.values())
-
-    async def validating_apply(objects: Sequence[pb.Object], *, dry_run: bool = False) -> api.ApplyResponse:
-        for obj in objects:
-            fill_defaults(obj)
-        if faults := check_objects(objects, store.machine):
-            raise Invalid(faults)
-        if not dry_run:
-            store.must_put(*objects)
-            nodes.objects |= {ref_of(obj): obj for obj in objects}
-        return api.ApplyResponse()
-
-    monkeypatch.setattr(nodes, "apply", validating_apply)
+def test_second_volume_can_be_created_in_same_group(hasys: Run, simulated: SimulatedCluster) -> None:
     for name, minors in (("data", []), ("logs", [0])):
-        checked: dict[str, Any] = {"host": name, "drbd": 8, "disk": f"/dev/{name}", "size": 1 << 30, "ports": []}
-        monkeypatch.setattr(
-            nodes, "_respond", lambda _, node, __, response={**checked, "minors": minors}: {**response, "host": node}
-        )
+        checked: dict[str, Any] = {"drbd": 8, "disk": f"/dev/{name}", "size": 1 << 30, "ports": [], "minors": minors}
+        VolumeSteps(simulated, lambda _, node, __, response=checked: {**response, "host": node})
         args = ("--mount", f"/srv/{name}", "--disk", f"/dev/{name}")
         result = hasys("volume", "create", name, "-g", "db", *args)
         assert result.exit_code == 0, result.output
+    assert simulated.names("ReplicatedVolume") == ["data", "logs"]
 
 
 def test_failed_checks_of_both_nodes_are_reported_and_nothing_is_changed(
-    hasys: Run, monkeypatch: pytest.MonkeyPatch
+    hasys: Run, simulated: SimulatedCluster
 ) -> None:
-    nodes = FakeVolumeCluster(lambda step, node, _: f"{step} fails there")
-    use_cluster(monkeypatch, nodes)
+    nodes = VolumeSteps(simulated, lambda step, node, _: f"{step} fails there")
     result = hasys(*CREATE_ARGS, "--disk", "/dev/sdb1")
     assert result.exit_code == 1
     assert result.stderr.splitlines() == ["hasys: n1: check fails there", "n2: check fails there"]
     assert {step.split()[0] for step in nodes.steps} == {"check"}
-    assert not [ref for ref in nodes.objects if ref.kind == "ReplicatedVolume"]
+    assert not simulated.names("ReplicatedVolume")
 
 
-def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_create_resumes_with_existing_plan(hasys: Run, simulated: SimulatedCluster) -> None:
     plans: list[VolumePlan] = []
 
     def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
@@ -106,12 +80,12 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
         assert isinstance(response, dict)
         return {**response, "plan": PLAN.to_json()} if step == "check" and node == "n1" else response
 
-    use_cluster(monkeypatch, FakeVolumeCluster(respond))
-    assert hasys(*CREATE_ARGS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data").exit_code == 0
-    assert plans == [PLAN, PLAN]
+    VolumeSteps(simulated, respond)
     other = hasys(*CREATE_ARGS[:2], "data", "-g", "new", "--mount", "/srv/db", "--disk", "/dev/sdc")
     first_conflict = pattern("volume_plan.other_disk", node="n1", path="/dev/sdb1")
     assert has_message(other.stderr, "volume_workflow.partly_created", conflicts=re.compile(f"{first_conflict}.*"))
+    assert hasys(*CREATE_ARGS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data").exit_code == 0
+    assert plans == [PLAN, PLAN]
 
 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -187,7 +161,7 @@ def test_unsuitable_disk_or_image_is_refused_and_left_unchanged(tmp_path: Path) 
     assert file.read_text() == "dear"
 
 
-def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, simulated: SimulatedCluster) -> None:
     def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
         if node == "n2":
             return "is not available to run the command"
@@ -196,13 +170,8 @@ def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, monkeypatch: 
             "role": "Primary", "disk": "UpToDate", "size": 1 << 30, "peers": [{**peer, "behind": 1 << 22, "left": 4000}]
         }  # fmt: skip
 
-    nodes = FakeVolumeCluster(respond)
-    use_cluster(monkeypatch, nodes)
-    group = pb.Group(metadata=pb.Metadata(name="db"))
-    group.spec.nodes.add(name="n1", priority=2)
-    group.spec.nodes.add(name="n2", priority=1)
-    volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="data", group="db"))
-    nodes.put(group, volume)  # type: ignore[arg-type]
+    VolumeSteps(simulated, respond)
+    simulated.apply(group_manifest("db"), volume_manifest("data"))
     heading, first, second, *notes = hasys("volume", "status").output.splitlines()
     assert re.split(" {2,}", heading) == ["VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "OUT OF SYNC", "TIME LEFT"]
     assert first.split() == ["data", "n1", "Primary", "UpToDate", "SyncSource", "4GiB", "1h6m"]
@@ -214,11 +183,8 @@ def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, monkeypatch: 
     assert hasys("volume", "status", "other").exit_code == 1
 
 
-def test_shell_completes_volume_names(monkeypatch: pytest.MonkeyPatch) -> None:
-    nodes = FakeVolumeCluster(respond_ready)
-    use_cluster(monkeypatch, nodes)
-    for name in ("data", "logs"):
-        nodes.put(pb.ReplicatedVolume(metadata=pb.Metadata(name=name, group="db")))  # type: ignore[arg-type]
+def test_shell_completes_volume_names(simulated: SimulatedCluster) -> None:
+    simulated.apply(group_manifest("db"), volume_manifest("data"), volume_manifest("logs", 1))
     context = click.Context(commands.volume)
     assert [item.value for item in commands.VOLUME.shell_complete(context, commands.grow.params[0], "d")] == ["data"]
 

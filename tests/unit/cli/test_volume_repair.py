@@ -8,7 +8,6 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
 
 import pytest
 
@@ -18,11 +17,12 @@ from hasys.model.errors import Refused
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import repair as volumes_repair
 from hasys.node.volumes import resize_remove
-from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.cli.fake_volumes import PLAN, FakeVolumeCluster, use_cluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import group_manifest
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_volumes import PLAN, VolumeSteps, volume_manifest
 from tests.support.messages import english, has_message, pattern
 
 Responses = dict[str, Any]
@@ -35,37 +35,33 @@ def replica_state(role: str = "Secondary", connection: str = "StandAlone", behin
 
 
 @pytest.fixture
-def make_cluster(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FakeVolumeCluster]:
-    """Return a factory for a cluster with the volume ``data`` in the group ``db``.
+def prepare_replies(simulated: SimulatedCluster) -> Callable[..., VolumeSteps]:
+    """Apply the volume ``data`` in the group ``db``, and return a function that prepares the replies of its nodes.
 
     The keyword arguments give the response to each step, as ``STEP`` for both nodes or ``STEP_NODE`` for one.
     """
 
-    def make(**responses: Any) -> FakeVolumeCluster:
+    simulated.apply(group_manifest("db"), volume_manifest("data"))
+
+    def make(**responses: Any) -> VolumeSteps:
         def respond(step: str, node: str, _: Responses) -> Responses | str:
             response = responses.get(f"{step}_{node}", responses.get(step, {}))
             return response.pop(0) if isinstance(response, list) else response
 
-        fake = FakeVolumeCluster(respond)
-        group = pb.Group(metadata=pb.Metadata(name="db"))
-        group.spec.nodes.add(name="n1", priority=2)
-        group.spec.nodes.add(name="n2", priority=1)
-        fake.put(group, pb.ReplicatedVolume(metadata=pb.Metadata(name="data", group="db")))  # type: ignore[arg-type]
-        use_cluster(monkeypatch, fake)
-        return fake
+        return VolumeSteps(simulated, respond)
 
     return make
 
 
-def executed_steps(fake: FakeVolumeCluster) -> list[str]:
-    return [step for step in fake.steps if not step.startswith("state ")]
+def executed_steps(nodes: VolumeSteps) -> list[str]:
+    return [step for step in nodes.steps if not step.startswith("state ")]
 
 
 @proves("D1")
 def test_split_brain_is_reported_with_command_to_resolve_it(
-    hasys: Run, make_cluster: Callable[..., FakeVolumeCluster]
+    hasys: Run, prepare_replies: Callable[..., VolumeSteps]
 ) -> None:
-    make_cluster(connect_n1={"why": "split brain"}, connect_n2={"why": ""}, state=replica_state())
+    prepare_replies(connect_n1={"why": "split brain"}, connect_n2={"why": ""}, state=replica_state())
     result = hasys("volume", "connect", "data")
     assert result.exit_code == 1
     assert result.stderr.endswith(english("volume_workflow.split_brain", volume="data", names="n1|n2") + "\n")
@@ -80,57 +76,53 @@ def test_split_brain_is_reported_with_command_to_resolve_it(
         ("--to n1 --accept-loss", ""),
     ],
 )
-@pytest.mark.usefixtures("instant_waits")
 def test_recover_discards_only_the_side_that_the_operator_gives_up(
     hasys: Run,
-    make_cluster: Callable[..., FakeVolumeCluster],
+    simulated: SimulatedCluster,
+    prepare_replies: Callable[..., VolumeSteps],
     monkeypatch: pytest.MonkeyPatch,
     cluster_dir: Path,
     flags: str,
     code: str,
 ) -> None:
-    fake = make_cluster(set_aside={"done": 1, "size": 1, "image": "/image"}, quarantine={"id": "q1"})
-    respond = fake._respond
+    nodes = prepare_replies(set_aside={"done": 1, "size": 1, "image": "/image"}, quarantine={"id": "q1"})
+    respond = nodes.respond
 
     def respond_until_resolved(step: str, node: str, arguments: Responses) -> Responses | str:
-        if "discard n2" in fake.steps:
+        if "discard n2" in nodes.steps:
             replies = {"state": replica_state(connection="Connected"), "connect": {"why": ""}}
         else:  # Often only one side gives up.
             state = replica_state("Primary", "WFConnection") if node == "n1" else replica_state()
             replies = {"state": state, "connect": {"why": "split brain"}}
         return replies.get(step) or respond(step, node, arguments)
 
-    nodes = [{"name": name, "state": "Ready"} for name in ("n1", "n2")]
-    status = api.StatusResponse(
-        cluster={"quorum": True}, nodes=nodes, groups=[{"name": "db", "phase": "Running", "active": "n1"}]
-    )
-    monkeypatch.setattr(fake, "_respond", respond_until_resolved)
-    monkeypatch.setattr(fake, "status", AsyncMock(return_value=status))
+    nodes.respond = respond_until_resolved
+    with simulated.nodes.editing(Ref("Group", "", "db")) as status:  # The Active has recorded that it has no partner.
+        volume = simulated.get("ReplicatedVolume", "data", "db").metadata.uid
+        status.copies["data"].MergeFrom(pb.Copies(system=volume, primary="n1", epoch=status.assignment.epoch))
     monkeypatch.setattr("hasys.portable.host.is_administrator", lambda: False)
     result = hasys("recover", "db", "--yes", "--context", cluster_dir / "client" / "client.yaml", *flags.split())
     assert (result.exit_code, has_message(result.output, code or "recover.volume_loss")) == (bool(code), True), (
         result.output
     )
-    changes = [step for step in fake.steps if step.startswith(("set_aside", "discard"))]
+    changes = [step for step in nodes.steps if step.startswith(("set_aside", "discard"))]
     assert changes == ([] if code else ["set_aside n2", "discard n2"])
 
 
 @proves("D1")
 def test_victims_data_is_backed_up_before_it_is_discarded(
-    hasys: Run, make_cluster: Callable[..., FakeVolumeCluster]
+    hasys: Run, prepare_replies: Callable[..., VolumeSteps]
 ) -> None:
     half = {"done": 1 << 29, "size": 1 << 30, "image": ""}
     complete = {"done": 1 << 30, "size": 1 << 30, "image": "/var/lib/hasys/set-aside/data-1.img"}
-    states = [
-        replica_state(),
-        replica_state("Primary"),
-        replica_state(connection="SyncTarget"),
-        replica_state("Primary", "SyncSource"),
-    ]
-    fake = make_cluster(state=states, set_aside=[half, complete], quarantine={"id": "q1"}, connect={"why": ""})
+    states = {
+        "state_n1": [replica_state(), replica_state(connection="SyncTarget")],
+        "state_n2": [replica_state("Primary"), replica_state("Primary", "SyncSource")],
+    }
+    nodes = prepare_replies(**states, set_aside=[half, complete], quarantine={"id": "q1"}, connect={"why": ""})
     result = hasys("volume", "resolve", "data", "--victim", "n1")
     assert result.exit_code == 0, result.output
-    assert executed_steps(fake)[:5] == ["let_go n1", "set_aside n1", "set_aside n1", "quarantine n1", "discard n1"]
+    assert executed_steps(nodes)[:5] == ["let_go n1", "set_aside n1", "set_aside n1", "quarantine n1", "discard n1"]
     assert has_message(result.output, "volume_workflow.image_quarantined", entry="q1")
     assert has_message(
         result.output, "volume_workflow.victim_backed_up", victim="n1", image="/var/lib/hasys/set-aside/data-1.img"
@@ -166,20 +158,20 @@ def test_victims_data_is_backed_up_before_it_is_discarded(
 )
 def test_nothing_is_discarded_when_a_precondition_fails(
     hasys: Run,
-    make_cluster: Callable[..., FakeVolumeCluster],
+    prepare_replies: Callable[..., VolumeSteps],
     responses: Responses,
     message: str,
     expected_steps: list[str],
 ) -> None:
-    fake = make_cluster(**responses)
+    nodes = prepare_replies(**responses)
     result = hasys("volume", "resolve", "data", "--victim", "n1")
-    assert (result.exit_code, message in result.stderr, executed_steps(fake)) == (1, True, expected_steps), (
+    assert (result.exit_code, message in result.stderr, executed_steps(nodes)) == (1, True, expected_steps), (
         result.output
     )
 
 
-def test_victim_must_be_a_node_of_the_group(hasys: Run, make_cluster: Callable[..., FakeVolumeCluster]) -> None:
-    fake = make_cluster(state=replica_state())
+def test_victim_must_be_a_node_of_the_group(hasys: Run, prepare_replies: Callable[..., VolumeSteps]) -> None:
+    nodes = prepare_replies(state=replica_state())
     assert has_message(
         hasys("volume", "resolve", "data", "--victim", "w").stderr,
         "volume_workflow.unknown_victim",
@@ -187,13 +179,13 @@ def test_victim_must_be_a_node_of_the_group(hasys: Run, make_cluster: Callable[.
         group="db",
         names="n1, n2",
     )
-    assert fake.steps == []
+    assert nodes.steps == []
 
 
 def test_verify_fails_on_differing_blocks_and_repair_copies_from_active(
-    hasys: Run, make_cluster: Callable[..., FakeVolumeCluster]
+    hasys: Run, prepare_replies: Callable[..., VolumeSteps]
 ) -> None:
-    make_cluster(
+    prepare_replies(
         state_n1=replica_state(connection="Connected"),
         state_n2=replica_state("Primary", "Connected"),
         verify=replica_state(connection="Connected", behind=4),
@@ -208,27 +200,26 @@ def test_verify_fails_on_differing_blocks_and_repair_copies_from_active(
 
 
 def test_free_space_is_checked_on_both_nodes_before_either_grows(
-    hasys: Run, make_cluster: Callable[..., FakeVolumeCluster]
+    hasys: Run, prepare_replies: Callable[..., VolumeSteps]
 ) -> None:
     connected = {"state_n1": replica_state("Primary", "Connected"), "state_n2": replica_state(connection="Connected")}
-    fake = make_cluster(**connected, may_extend_n2="the volume group of /dev/vg0/data has 1GiB left")
+    nodes = prepare_replies(**connected, may_extend_n2="the volume group of /dev/vg0/data has 1GiB left")
     result = hasys("volume", "grow", "data", "--size", "20G")
     assert "n2: the volume group" in result.stderr
-    assert {step.split()[0] for step in executed_steps(fake)} == {"may_extend"}
-    fake = make_cluster(**connected, grow={"before": 1 << 30, "after": 1 << 31})
+    assert {step.split()[0] for step in executed_steps(nodes)} == {"may_extend"}
+    nodes = prepare_replies(**connected, grow={"before": 1 << 30, "after": 1 << 31})
     grown = english("volume_workflow.grown", volume="data", old_size="1GiB", size="2GiB")
     assert hasys("volume", "grow", "data", "--size", "2G").stdout == f"{grown}\n"
-    assert executed_steps(fake)[-1] == "grow n1"
+    assert executed_steps(nodes)[-1] == "grow n1"
 
 
 def test_remove_keeps_data_unless_volume_name_is_repeated(
-    hasys: Run, make_cluster: Callable[..., FakeVolumeCluster]
+    hasys: Run, simulated: SimulatedCluster, prepare_replies: Callable[..., VolumeSteps]
 ) -> None:
     assert hasys("volume", "remove", "data", "--erase", "yes").exit_code == 2
-    fake = make_cluster(known={"plan": PLAN.to_json()}, unmake={"left": "/dev/sdb1"})
-    fake.ends_watch = True
+    prepare_replies(known={"plan": PLAN.to_json()}, unmake={"left": "/dev/sdb1"})
     result = hasys("volume", "remove", "data")
-    assert fake.deleted == [Ref("ReplicatedVolume", "db", "data")]
+    assert (simulated.names("Group"), simulated.names("ReplicatedVolume")) == (["db"], [])
     assert has_message(result.stdout, "volume_workflow.data_kept", node="n1", path="/dev/sdb1"), result.output
 
 
