@@ -4,53 +4,42 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
 
 import click
 import pytest
 from click.testing import CliRunner
+from google.protobuf.message import Message
 
-from hasys.api.schema.kinds import Ref
-from hasys.api.schema.manifest import Manifests, load
+from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.manifest import load
 from hasys.cli.commands.module.parameters import prompt_value
-from hasys.model.errors import Refused
+from hasys.config import Member
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Parameter
 from hasys.modules.test_spec import parse_tests
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster
-from tests.support.cli.fake_volumes import FakeVolumeCluster, respond_ready, use_cluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import group_manifest, manifest_of
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_volumes import VolumeSteps, respond_ready
 from tests.support.messages import english, has_message, pattern
 
+ServerCommands = Callable[[], list[tuple[str, str]]]
 INSTALL_MARIADB = ("module", "install", "mariadb", "--set", "address=192.0.2.9/24", "--set", "unit=mariadb.service")
 
 
 @pytest.fixture(autouse=True)
-def server_commands(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str]]:
-    """Record the commands that are run on n1 and n2, as pairs of node and command. Every command succeeds."""
-    commands: list[tuple[str, str]] = []
-
-    async def check_server_requirements(
-        cluster: FakeCluster, nodes: Sequence[str], lacks: Mapping[str, str], limit: int = 0
-    ) -> None:
-        commands.extend((node, command) for node in nodes for command in lacks)
-
-    monkeypatch.setattr("hasys.workflows.installation.modules.check_server_requirements", check_server_requirements)
-    for user in ("installation.preflight", "installation.rollback"):
-        monkeypatch.setattr(f"hasys.workflows.{user}.run_on_node", AsyncMock(return_value=pb.RunResult(exited=True)))
+def server_commands(simulated: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> ServerCommands:
+    """Return a function that lists the commands that were run on the servers, as pairs of node and command."""
     monkeypatch.setattr("hasys.cli.commands.module.commands.local_node_name", lambda: "n2")
-    for name, role in (("n1", pb.NodeSpec.Voter), ("n2", pb.NodeSpec.Voter), ("w", pb.NodeSpec.Witness)):
-        node = pb.Node()
-        node.metadata.name, node.spec.role = name, role
-        cluster.put(node)
-    return commands
+    return lambda: [(item.spec.node, " ".join(item.spec.command)) for item in simulated.operations()]
 
 
-def test_install_shows_plan_and_changes_nothing_without_confirmation(hasys: Run, cluster: FakeCluster) -> None:
+def test_install_shows_plan_and_changes_nothing_without_confirmation(hasys: Run, simulated: SimulatedCluster) -> None:
     result = hasys(*INSTALL_MARIADB)
     assert result.exit_code == 1
     assert "systemctl disable --now mariadb.service" in result.stdout
@@ -58,29 +47,26 @@ def test_install_shows_plan_and_changes_nothing_without_confirmation(hasys: Run,
     assert "apiVersion" not in result.stdout
     assert len(result.stdout.splitlines()) < 20
     assert has_message(result.stderr, "cli_module.not_confirmed")
-    assert all(dry for _, dry, _ in cluster.applied)
+    assert all(request.dry_run for request in simulated.sent(api.ApplyRequest))
 
 
-def test_install_with_yes_prints_no_dry_run(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.workflows.installation.modules.wait_until_running", AsyncMock(return_value=[]))
+def test_install_with_yes_prints_no_dry_run(hasys: Run, simulated: SimulatedCluster) -> None:
     result = hasys(*INSTALL_MARIADB, "--yes")
-    assert (result.exit_code, "dry run" in result.output, "created" in result.stdout) == (0, False, True)
+    assert (result.exit_code, "dry run" in result.output, "created" in result.stdout) == (0, False, True), result.output
+    assert simulated.get("Group", "mariadb").status.phase == "Running"
 
 
 @pytest.mark.parametrize(("module", "prompts"), [("mariadb", []), ("postgresql", []), ("redis", ["unit"])])
 def test_missing_package_is_found_before_the_remaining_prompts(
-    hasys: Run, monkeypatch: pytest.MonkeyPatch, module: str, prompts: list[str]
+    hasys: Run, simulated: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, module: str, prompts: list[str]
 ) -> None:
-    async def lack_everything(_: object, nodes: Sequence[str], lacks: Mapping[str, str], limit: int) -> None:
-        raise Refused(next(iter(lacks.values())))
-
     asked: list[str] = []
 
     def prompt_value(parameter: Parameter, default: str) -> str:
         asked.append(parameter.name)
         return default
 
-    monkeypatch.setattr("hasys.workflows.installation.modules.check_server_requirements", lack_everything)
+    simulated.nodes.run_command = lambda node, command: pb.RunResult(outcome="exit status 1", exited=True, exit_code=1)
     monkeypatch.setattr("hasys.cli.commands.module.parameters.can_prompt", lambda: True)
     monkeypatch.setattr("hasys.cli.commands.module.parameters.prompt_value", prompt_value)
     result = hasys("module", "install", module)
@@ -93,11 +79,13 @@ def test_empty_answer_to_a_required_prompt_is_explained() -> None:
     assert (result.exit_code, has_message(result.output, "module_parameter.required")) == (0, True)
 
 
-def test_install_can_write_manifest_instead_of_applying(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_install_can_write_manifest_instead_of_applying(
+    hasys: Run, simulated: SimulatedCluster, tmp_path: Path
+) -> None:
     file = tmp_path / "db.yaml"
     assert hasys(*INSTALL_MARIADB, "--group", "db", "--out", file).exit_code == 0
     assert "metadata: {name: db-server, group: db}" in file.read_text()
-    assert cluster.applied == []
+    assert simulated.sent(api.ApplyRequest) == []
     assert "firstCopy: n2 " in file.read_text()  # The node where the command ran.
 
 
@@ -153,25 +141,27 @@ def test_address_given_for_network_parameter_is_refused_with_its_network(hasys: 
 
 
 def test_upgrade_keeps_parameters_and_prunes_obsolete_objects(
-    hasys: Run, cluster: FakeCluster, server_commands: list[tuple[str, str]]
+    hasys: Run, simulated: SimulatedCluster, server_commands: ServerCommands
 ) -> None:
     group = pb.Group()
     group.metadata.name = "db"
     group.spec.nodes.add(name="n2", priority=100)
     group.spec.module.name, group.spec.module.version = "mariadb", "0"
     group.spec.module.answers.update({"address": "192.0.2.9/24", "unit": "mysql.service", "folder": "/srv/db"})
-    obsolete = pb.VirtualIP(metadata=pb.Metadata(name="db-old", group="db"))
+    obsolete = pb.VirtualIP(metadata=pb.Metadata(name="db-old", group="db"), spec={"address": "192.0.2.8/24"})
     group.spec.module.answers["module.objects"] = "VirtualIP/db-old"
-    cluster.put(group, obsolete)
+    simulated.put(group, obsolete)
     result = hasys("module", "upgrade", "db", "--set", "address=192.0.2.10/24")
     assert has_message(result.stderr, "cli_module.not_confirmed")
-    refs, dry, prune = cluster.applied[-1]
-    assert (dry, prune) == (True, True)
+    request = simulated.sent(api.ApplyRequest)[-1]
+    refs = [str(ref_of(obj)) for obj in request.objects]
+    assert (request.dry_run, request.prune) == (True, True)
     assert not any("db-old" in name for name in refs)
     assert "SystemdUnit/db/db-server" in refs or any("db-server" in name for name in refs)
     assert "disable" not in result.stdout
-    assert not any("192.0.2" in command for _, command in server_commands)  # The group itself holds the address.
-    assert Ref("Group", "", "db") in cluster.objects
+    # The group itself holds the address, so nothing checks whether it is in use.
+    assert not any(re.search(r"192\.0\.2\.(9|10)\b", command) for _, command in server_commands())
+    assert simulated.names("Group") == ["db"]
 
 
 def test_custom_module_is_created_checked_signed_and_installed(
@@ -236,13 +226,13 @@ def test_every_builtin_module_test_sets_required_parameters(hasys: Run) -> None:
 
 
 def test_install_without_confirmation_runs_only_preflight_checks_on_servers(
-    hasys: Run, server_commands: list[tuple[str, str]]
+    hasys: Run, server_commands: ServerCommands
 ) -> None:
     hasys(*INSTALL_MARIADB)
-    assert {node for node, _ in server_commands} == {"n1", "n2"}
+    assert {node for node, _ in server_commands()} == {"n1", "n2"}
     # The check whether the address is in use.
-    assert any(command.endswith(" 192.0.2.9") for _, command in server_commands)
-    assert not any("disable" in command for _, command in server_commands)
+    assert any(command.endswith(" 192.0.2.9") for _, command in server_commands())
+    assert not any("disable" in command for _, command in server_commands())
 
 
 def test_discovered_parameter_is_printed_and_can_use_earlier_parameters(hasys: Run, tmp_path: Path) -> None:
@@ -266,22 +256,19 @@ def test_discovered_parameter_is_printed_and_can_use_earlier_parameters(hasys: R
 
 
 def test_service_is_not_stopped_when_cluster_would_refuse_objects(
-    hasys: Run, cluster: FakeCluster, server_commands: list[tuple[str, str]], monkeypatch: pytest.MonkeyPatch
+    hasys: Run, simulated: SimulatedCluster, server_commands: ServerCommands
 ) -> None:
-    async def refuse(*_: object, **__: object) -> None:
-        raise Refused("the address belongs to another group")
-
-    monkeypatch.setattr(cluster, "apply", refuse)
+    simulated.apply(group_manifest("shop"), manifest_of("VirtualIP", "ip", "address: 192.0.2.9/24", "shop"))
     result = hasys(*INSTALL_MARIADB, "--yes")
-    assert (result.exit_code, "another group" in result.stderr) == (1, True)
-    assert not any("disable" in command for _, command in server_commands)
+    assert (result.exit_code, has_message(result.stderr, "validation.address_in_use")) == (1, True), result.stderr
+    assert not any("disable" in command for _, command in server_commands())
 
 
 INSTALL_ON_VOLUME = (*INSTALL_MARIADB, "--set", "folder=/srv/db", "--set", "data=volume", "--set", "device=/dev/sdb1")
 
 
 @pytest.fixture
-def servers(monkeypatch: pytest.MonkeyPatch) -> FakeVolumeCluster:
+def servers(simulated: SimulatedCluster) -> VolumeSteps:
     """Return two servers, each with an empty /dev/sdb1 of 8 GiB. n2 has 1 GiB of data."""
 
     def respond(step: str, node: str, arguments: dict[str, Any]) -> Any:
@@ -291,22 +278,16 @@ def servers(monkeypatch: pytest.MonkeyPatch) -> FakeVolumeCluster:
             return {"is_unused": True, "is_complete": done >= 1 << 30, **sizes}
         return {"used": {"bytes": 1 << 30}, "stage": True}.get(step) or respond_ready(step, node, arguments)
 
-    async def fake_apply(
-        cluster: FakeVolumeCluster, manifests: Manifests, timeout: float, *, prune: bool, dry_run: bool = False
-    ) -> AsyncIterator[tuple[Ref, str]]:
-        cluster.steps.append("try the objects" if dry_run else "apply the objects")
-        await cluster.apply(manifests.objects, dry_run=dry_run)
-        yield Ref("Group", "", "mariadb"), "created"
+    def note_apply(request: Message) -> None:
+        if isinstance(request, api.ApplyRequest):
+            nodes.steps.append("try the objects" if request.dry_run else "apply the objects")
 
-    nodes = FakeVolumeCluster(respond)
-    use_cluster(monkeypatch, nodes)
-    monkeypatch.setattr("hasys.workflows.installation.modules.apply_manifests", fake_apply)
-    monkeypatch.setattr("hasys.workflows.installation.modules.wait_until_running", AsyncMock(return_value=[]))
+    nodes, simulated.before_request = VolumeSteps(simulated, respond), note_apply
     return nodes
 
 
 def test_empty_disk_becomes_volume_and_is_filled_after_service_stops(
-    hasys: Run, servers: FakeVolumeCluster, server_commands: list[tuple[str, str]]
+    hasys: Run, simulated: SimulatedCluster, servers: VolumeSteps, server_commands: ServerCommands
 ) -> None:
     result = hasys(*INSTALL_ON_VOLUME, "--yes")
     assert result.exit_code == 0, result.output
@@ -321,23 +302,24 @@ def test_empty_disk_becomes_volume_and_is_filled_after_service_stops(
         "apply the objects",
     ]
     assert has_message(result.output, "progress.amount")
-    assert server_commands[-1] == ("n1", "systemctl disable --now mariadb.service")
-    volume = servers.objects[Ref("ReplicatedVolume", "mariadb", "mariadb-data")].replicated_volume
+    *_, last_preparation = (item for item in server_commands() if not item[1].startswith("hasys node volume"))
+    assert last_preparation == ("n1", "systemctl disable --now mariadb.service")
+    volume = simulated.get("ReplicatedVolume", "mariadb-data", "mariadb")
     assert (volume.spec.drbd_resource, volume.spec.device) == ("mariadb-data", "/dev/drbd2")
-    parameters = servers.objects[Ref("Group", "", "mariadb")].group.spec.module.answers
+    parameters = simulated.get("Group", "mariadb").spec.module.answers
     assert parameters["device"] == "/dev/drbd2"  # An upgrade must not create a second volume.
 
 
-def test_disk_is_untouched_without_confirmation(hasys: Run, servers: FakeVolumeCluster) -> None:
+def test_disk_is_untouched_without_confirmation(hasys: Run, servers: VolumeSteps) -> None:
     result = hasys(*INSTALL_ON_VOLUME)
     assert has_message(result.stdout, "cli_module.plan_volume", device="/dev/drbd2", directory="/srv/db", node="n2")
     assert has_message(result.stderr, "cli_module.not_confirmed")
     assert servers.steps[-1] == "try the objects"
 
 
-def test_data_larger_than_disk_is_refused_before_anything_is_created(hasys: Run, servers: FakeVolumeCluster) -> None:
-    original = servers._respond
-    servers._respond = lambda step, *args: {"bytes": 1 << 33} if step == "used" else original(step, *args)
+def test_data_larger_than_disk_is_refused_before_anything_is_created(hasys: Run, servers: VolumeSteps) -> None:
+    original = servers.respond
+    servers.respond = lambda step, *args: {"bytes": 1 << 33} if step == "used" else original(step, *args)
     result = hasys(*INSTALL_ON_VOLUME, "--yes")
     assert has_message(
         result.stderr,
@@ -351,11 +333,9 @@ def test_data_larger_than_disk_is_refused_before_anything_is_created(hasys: Run,
 
 
 def test_service_gets_separate_address_at_remote_site_and_stores_it(
-    hasys: Run, cluster: FakeCluster, tmp_path: Path
+    hasys: Run, simulated: SimulatedCluster, tmp_path: Path
 ) -> None:
-    for name, site, address in (("n1", "", "192.0.2.1"), ("n2", "", "192.0.2.2"), ("dr1", "busan", "198.51.100.7")):
-        cluster.view.nodes.add(name=name, site=site, addresses=[address])
-    cluster.put(pb.Node(metadata=pb.Metadata(name="dr1"), spec=pb.NodeSpec(role=pb.NodeSpec.Observer)))
+    simulated.add_member(Member("dr1", "Observer", ("198.51.100.7",), site="busan", copies=True))
     result = hasys(*INSTALL_MARIADB, "--group", "db", "--out", tmp_path / "without.yaml")
     assert has_message(
         result.stdout,
@@ -385,9 +365,7 @@ def test_show_does_not_list_a_conditional_parameter_as_required(hasys: Run, tmp_
     assert (rows["address"][2], rows["gateway"][2]) == ("required", "conditional")
 
 
-def test_preview_as_json_changes_nothing_and_pins_the_installation(
-    hasys: Run, server_commands: list[tuple[str, str]]
-) -> None:
+def test_preview_as_json_changes_nothing_and_pins_the_installation(hasys: Run, server_commands: ServerCommands) -> None:
     install = (*INSTALL_MARIADB, "--display-name", "고객 DB")
     preview = json.loads(hasys(*install, "--dry-run", "-o", "json").stdout)
     assert preview["objects"][0]["metadata"] == {"name": "mariadb", "labels": {"hasys.display": "고객 DB"}}
@@ -395,7 +373,7 @@ def test_preview_as_json_changes_nothing_and_pins_the_installation(
 
     refused = hasys(*install, "--set", "folder=/srv/other", "--expect", preview["fingerprint"], "--yes")
     assert has_message(refused.stderr, "cli_module.proposal_changed")
-    assert not any("disable" in command for _, command in server_commands)
+    assert not any("disable" in command for _, command in server_commands())
     assert hasys(*install, "--expect", preview["fingerprint"], "--dry-run").exit_code == 0
 
 
