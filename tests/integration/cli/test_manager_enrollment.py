@@ -6,42 +6,48 @@ import asyncio
 import re
 import socket
 import stat
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
 
 import pytest
+from google.protobuf.message import Message
 
 from hasys.api.client import join_manager, load_context
-from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.cli import manager_rights
+from hasys.config import Member
 from hasys.manager.data_directory import DataDirectory
 from hasys.model.cluster_level import ADMIN_CEILING
 from hasys.model.errors import Refused
 from hasys.node.certificates.pki import common_name, fingerprint, organizational_unit, read_certificate
 from hasys.node.installation.manager_systemd_units import SandboxedService
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.join_servers import JoinableCluster, join_server_pids, joinable
+from tests.support.cli.simulated_cluster import SimulatedCluster, simulated_cluster
 from tests.support.messages import has_message, pattern
 
 __all__ = ["join_server_pids", "joinable"]
 
 
 @pytest.fixture
-def upgraded_cluster(cluster: FakeCluster) -> FakeCluster:
+def upgraded_cluster() -> Iterator[SimulatedCluster]:
     """Return a cluster with two nodes and a witness that all run the current version."""
-    cluster_object = pb.Cluster(
-        metadata=pb.Metadata(name="demo"), status=pb.ClusterStatus(level=max_supported_cluster_level.LEVEL)
+    members = tuple(
+        Member(name, "Witness" if name == "w" else "Voter", (f"192.0.2.{number}", f"198.51.100.{number}"))
+        for number, name in enumerate(("n1", "n2", "w"), 1)
     )
-    cluster.put(cluster_object)  # type: ignore[arg-type]
-    for number, name in enumerate(("n1", "n2", "w"), 1):
-        role = pb.NodeSpec.Witness if name == "w" else pb.NodeSpec.Voter
-        addresses = [f"192.0.2.{number}", f"198.51.100.{number}"]
-        cluster.put(
-            pb.Node(metadata=pb.Metadata(name=name), spec=pb.NodeSpec(role=role, addresses=addresses, api_port=7411))
-        )
-    return cluster
+    with simulated_cluster(members, is_idle=True) as cluster:
+        cluster.patch.undo()  # The join server is a real process, so only the requests to the API use virtual time.
+        cluster.patch.setattr("hasys.cli.cluster_connection.connect", cluster.connect)
+        cluster.patch.setattr("hasys.cli.cluster_connection.grpc_event_loop", SimpleNamespace(run=cluster.complete))
+        yield cluster
+
+
+def set_level(cluster: SimulatedCluster, level: int) -> None:
+    with cluster.nodes.editing(Ref("Cluster", "", "demo")) as status:
+        status.level = level
 
 
 def invite_manager(joinable: JoinableCluster, *args: str) -> str:
@@ -52,7 +58,7 @@ def invite_manager(joinable: JoinableCluster, *args: str) -> str:
 
 
 def test_token_enrolls_one_manager_with_registered_certificate(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     token = invite_manager(joinable, "office", "--ceiling", "editor")
     directory = asyncio.run(join_manager(token, lambda cluster: tmp_path / "clusters" / cluster))
@@ -61,7 +67,7 @@ def test_token_enrolls_one_manager_with_registered_certificate(
     assert context.servers == tuple(f"{net}.{i}:7411" for net in ("192.0.2", "198.51.100") for i in (1, 2, 3))
     certificate = read_certificate(context.certificate)
     assert (organizational_unit(certificate), common_name(certificate)) == ("manager", "office")
-    stored = upgraded_cluster.objects[Ref("Manager", "", "office")].manager.spec
+    stored = upgraded_cluster.get("Manager", "office").spec
     assert (stored.certificate, stored.ceiling) == (fingerprint(certificate), pb.Access.Editor)
     assert stat.S_IMODE(context.key.stat().st_mode) == 0o600
     assert not (joinable.base_dir / "office.manager").exists()
@@ -71,7 +77,7 @@ def test_token_enrolls_one_manager_with_registered_certificate(
 
 
 def test_member_and_manager_tokens_are_not_interchangeable(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     [member_token] = joinable.invite("n2")
     with pytest.raises(Refused, match=pattern("enrollment.member_token", member="n2")):
@@ -83,7 +89,7 @@ def test_member_and_manager_tokens_are_not_interchangeable(
 
 
 def test_existing_directory_is_not_overwritten_and_token_stays_valid(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     token = invite_manager(joinable)
     (tmp_path / "x").mkdir()
@@ -94,7 +100,7 @@ def test_existing_directory_is_not_overwritten_and_token_stays_valid(
 
 
 def test_unnamed_managers_get_unique_names_and_can_be_listed_and_revoked(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
 ) -> None:
     invite_manager(joinable)
     invite_manager(joinable)
@@ -102,7 +108,7 @@ def test_unnamed_managers_get_unique_names_and_can_be_listed_and_revoked(
         ["NAME", "CEILING", "LAST", "SEEN"], ["manager", "Operator", "never"], ["manager-2", "Operator", "never"],
     ]  # fmt: skip
     assert joinable.run("manager", "revoke", "manager").exit_code == 0
-    assert upgraded_cluster.deleted == [Ref("Manager", "", "manager")]
+    assert upgraded_cluster.names("Manager") == ["manager-2"]
     assert not (joinable.base_dir / "manager.manager").exists()
     result = joinable.run("manager", "revoke", "nobody")
     assert (result.exit_code, has_message(result.stderr, "cli_manager.not_enrolled", name="'nobody'")) == (1, True), (
@@ -111,48 +117,46 @@ def test_unnamed_managers_get_unique_names_and_can_be_listed_and_revoked(
 
 
 def test_manager_invited_during_upgrade_is_read_only_and_user_is_warned(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster, monkeypatch: pytest.MonkeyPatch
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
 ) -> None:
-    upgraded_cluster.objects[Ref("Cluster", "", "demo")].cluster.status.level = KINDS["Manager"].level - 1
-    original_list = upgraded_cluster.list
+    set_level(upgraded_cluster, KINDS["Manager"].level - 1)
 
-    async def list_on_old_leader(kind: str = "", *args: Any) -> Any:
-        if kind == "Manager":
+    def refuse_as_old_leader(request: Message) -> None:
+        if isinstance(request, api.ListRequest) and request.kind == "Manager":
             raise Refused("kind 'Manager' is unknown")
-        return await original_list(kind, *args)
 
-    monkeypatch.setattr(upgraded_cluster, "list", list_on_old_leader)
+    upgraded_cluster.before_request = refuse_as_old_leader
     result = joinable.run("manager", "invite", "--door-port", joinable.port)
     assert (result.exit_code, has_message(result.stderr, "cli_manager.read_only_during_upgrade")) == (0, True), (
         result.output
     )
-    assert not upgraded_cluster.applied
+    assert not upgraded_cluster.sent(api.ApplyRequest)
 
 
-def test_invite_requires_ca_key(upgraded_cluster: FakeCluster, joinable: JoinableCluster) -> None:
+def test_invite_requires_ca_key(upgraded_cluster: SimulatedCluster, joinable: JoinableCluster) -> None:
     (joinable.base_dir / "ca").rename(joinable.base_dir / "safe")
     result = joinable.run("manager", "invite")
     assert (result.exit_code, has_message(result.stderr, "cli_manager.no_ca_key", path=re.compile(r"ca\.key"))) == (
         1,
         True,
     ), result.output
-    assert not upgraded_cluster.applied
+    assert not upgraded_cluster.sent(api.ApplyRequest)
     assert invite_manager(joinable, "--ca", str(joinable.base_dir / "safe"))
 
 
 def test_invite_changes_no_manager_when_join_server_cannot_listen(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
 ) -> None:
     with socket.create_server(("127.0.0.1", joinable.port)):
         result = joinable.run("manager", "invite", "office", "--door-port", joinable.port)
     assert (result.exit_code, "Address already in use" in result.stderr) == (1, True), result.output
-    assert not upgraded_cluster.applied
+    assert not upgraded_cluster.sent(api.ApplyRequest)
 
 
-def stored_rights(cluster: FakeCluster, name: str) -> tuple[int, bool]:
+def stored_rights(cluster: SimulatedCluster, name: str) -> tuple[int, bool]:
     """Return the manager's ceiling, and whether its administrators have a role."""
-    is_granted = Ref("Access", "", f"{name}-administrators") in cluster.objects
-    return cluster.objects[Ref("Manager", "", name)].manager.spec.ceiling, is_granted
+    is_granted = f"{name}-administrators" in cluster.names("Access")
+    return cluster.get("Manager", name).spec.ceiling, is_granted
 
 
 @pytest.fixture
@@ -170,7 +174,7 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_script_grants_only_the_rights_that_it_names(
-    upgraded_cluster: FakeCluster,
+    upgraded_cluster: SimulatedCluster,
     joinable: JoinableCluster,
     tmp_path: Path,
     options: tuple[str, ...],
@@ -181,32 +185,33 @@ def test_script_grants_only_the_rights_that_it_names(
     assert stored_rights(upgraded_cluster, "office") == expected
     assert has_message(result.output, "cli_manager.admin_warning") == ("admin" in options)
     certificate = fingerprint(read_certificate(load_context(tmp_path / "office").certificate))
-    assert upgraded_cluster.objects[Ref("Manager", "", "office")].manager.spec.certificate == certificate
+    assert upgraded_cluster.get("Manager", "office").spec.certificate == certificate
 
 
 def test_ceiling_admin_needs_consent_and_an_upgraded_cluster(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
 ) -> None:
     assert has_message(joinable.run("manager", "invite", "--ceiling", "admin").output, "cli_manager.admin_needs_yes")
-    upgraded_cluster.objects[Ref("Cluster", "", "demo")].cluster.status.level = ADMIN_CEILING - 1
+    set_level(upgraded_cluster, ADMIN_CEILING - 1)
     result = joinable.run("manager", "invite", "--ceiling", "admin", "--yes")
     assert has_message(result.output, "cluster_level.unsupported")
-    assert Ref("Manager", "", "manager") not in upgraded_cluster.objects
+    assert upgraded_cluster.names("Manager") == []
 
 
 def test_ceiling_changes_without_a_new_certificate_and_revocation_ends_the_grant(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     assert has_message(joinable.run("manager", "ceiling", "office", "editor").output, "cli_manager.not_enrolled")
     joinable.run("manager", "invite", "office", "--out", str(tmp_path / "office"))
-    certificate = upgraded_cluster.objects[Ref("Manager", "", "office")].manager.spec.certificate
+    certificate = upgraded_cluster.get("Manager", "office").spec.certificate
     assert has_message(joinable.run("manager", "ceiling", "office", "admin").output, "cli_manager.admin_needs_yes")
     assert stored_rights(upgraded_cluster, "office") == (pb.Access.Operator, False)
     assert joinable.run("manager", "ceiling", "office", "admin", "--yes", "--grant").exit_code == 0
     assert stored_rights(upgraded_cluster, "office") == (pb.Access.Administrator, True)
-    assert upgraded_cluster.objects[Ref("Manager", "", "office")].manager.spec.certificate == certificate
+    assert upgraded_cluster.get("Manager", "office").spec.certificate == certificate
     assert joinable.run("manager", "revoke", "office").exit_code == 0
-    assert upgraded_cluster.deleted == [Ref("Manager", "", "office"), Ref("Access", "", "office-administrators")]
+    assert [request.key.kind for request in upgraded_cluster.sent(api.DeleteRequest)] == ["Manager", "Access"]
+    assert (upgraded_cluster.names("Manager"), upgraded_cluster.names("Access")) == ([], [])
 
 
 @pytest.fixture
@@ -221,7 +226,7 @@ def manager_clusters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_install_in_a_script_enrolls_only_with_a_ceiling(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster, manager_clusters: Path
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster, manager_clusters: Path
 ) -> None:
     result = joinable.run("manager", "install", "--start")
     assert (result.exit_code, list(manager_clusters.iterdir())) == (0, [])
@@ -236,7 +241,7 @@ def test_install_in_a_script_enrolls_only_with_a_ceiling(
 
 @pytest.mark.usefixtures("terminal", "manager_clusters")
 def test_install_on_a_terminal_warns_and_asks_for_the_ceiling(
-    upgraded_cluster: FakeCluster, joinable: JoinableCluster
+    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
 ) -> None:
     result = joinable.run("manager", "install", "--start", text="admin\n")
     assert has_message(result.output, "cli_manager.admin_warning")
