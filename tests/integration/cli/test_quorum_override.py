@@ -14,18 +14,21 @@ from hasys.guard.protocol import EndOverride
 from hasys.model.errors import HasysError, NoMajority, Refused, Unreached
 from hasys.node.recovery import quorum_override
 from hasys.reconciler.cluster import persistent_object_cache
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import WEB_MANIFEST
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, has_message, pattern, starts_with_message
 
 NO_MAJORITY = NoMajority("no majority: 1 of 3 voters see each other (this one)")
 
 
 @pytest.fixture
-def no_quorum(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster_dir: Path, cluster: FakeCluster) -> Path:
+def no_quorum(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster_dir: Path, simulated: SimulatedCluster) -> Path:
     """Simulate root on the node itself in a cluster without a majority. Return the run directory."""
-    cluster.connect_error = NO_MAJORITY
+    simulated.apply(WEB_MANIFEST)
+    simulated.fail_requests(NO_MAJORITY)
     (tmp_path / "guard.sock").touch()
     monkeypatch.setenv("HASYS_CONTEXT", str(cluster_dir / "client"))
     monkeypatch.setenv("HASYS_RUN", str(tmp_path))
@@ -43,9 +46,11 @@ def test_override_on_another_machine_names_the_node_to_run_it_on(hasys: Run, no_
     assert has_message(result.stderr, "cli_failover.no_local_guard", node="n1")
 
 
-def test_unreachable_cluster_exits_with_3_on_another_machine(hasys: Run, no_quorum: Path, cluster: FakeCluster) -> None:
+def test_unreachable_cluster_exits_with_3_on_another_machine(
+    hasys: Run, no_quorum: Path, simulated: SimulatedCluster
+) -> None:
     (no_quorum / "guard.sock").unlink()
-    cluster.connect_error = Unreached("no server reached")
+    simulated.fail_requests(Unreached("no server reached"))
     assert hasys(*RESOLVE, "--yes").exit_code == 3
 
 
@@ -89,7 +94,7 @@ def test_other_commands_are_refused_in_one_line_without_quorum(hasys: Run, no_qu
 def test_override_is_not_started_when_operation_was_stored(
     hasys: Run,
     no_quorum: Path,
-    cluster: FakeCluster,
+    simulated: SimulatedCluster,
     monkeypatch: pytest.MonkeyPatch,
     args: tuple[str, ...],
     error: HasysError,
@@ -98,14 +103,14 @@ def test_override_is_not_started_when_operation_was_stored(
     monkeypatch.setattr(
         "hasys.cli.commands.quorum_override.override_quorum", lambda request, _: overrides.append(request)
     )
-    cluster.connect_error, cluster.watch_error = None, error
+    simulated.fail_requests(error, api.WatchRequest)
     result = hasys(*args, "--yes")
-    assert len(cluster.operations) == 1
+    assert len(simulated.operations()) == 1
     assert result.exit_code == 4
     assert not overrides
-    cluster.connect_error = error
+    simulated.fail_requests(error)
     hasys(*args, "--yes")
-    assert len(cluster.operations) == len(overrides) == 1, "one that could not be stored is"
+    assert len(simulated.operations()) == len(overrides) == 1, "one that could not be stored is"
 
 
 class FakeFarmGuard:

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from hasys.cli.terminal_encoding import decode_argument
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import WEB_MANIFEST
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.cli.terminal import Terminal
 
 
@@ -29,9 +30,10 @@ def test_output_uses_the_terminals_encoding(environment: dict[str, str], codec: 
         assert "없는 명령입니다" in terminal.transcript.decode(codec)
 
 
-def test_reason_typed_in_legacy_encoding_is_decoded(hasys: Run, cluster: FakeCluster) -> None:
+def test_reason_typed_in_legacy_encoding_is_decoded(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.apply(WEB_MANIFEST)
     raw_argument = os.fsdecode("점검".encode("euc_kr"))
     assert decode_argument(None, None, raw_argument) == "점검"
-    hasys("pause", "web", "--reason", raw_argument, "--timeout", "1ms")
-    hasys("pause", "web", "--reason", "점검", "--timeout", "1ms")
-    assert [spec.reason for spec in cluster.operations] == ["점검", "점검"]
+    hasys("pause", "web", "--reason", raw_argument)
+    hasys("pause", "web", "--reason", "점검")
+    assert [operation.spec.reason for operation in simulated.operations()] == ["점검", "점검"]

@@ -16,8 +16,8 @@ from hasys.model.errors import Refused, Unavailable
 from hasys.node.recovery import running_cluster_restore
 from hasys.store.backup_restore import restore
 from hasys.store.main import Store
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.store.backups import config, make_backup
 
 __all__ = ["config"]
@@ -40,13 +40,13 @@ def member(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> NodeConfig:
 
 
 @pytest.mark.usefixtures("member")
-def test_status_names_the_remedy_unless_the_cluster_has_a_quorum(hasys: Run, cluster: FakeCluster) -> None:
+def test_status_names_the_remedy_unless_the_cluster_has_a_quorum(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.engine.elect(None)
     assert ADVICE in hasys("status").output
     assert json.loads(hasys("status", "-o", "json").stdout)["cluster"]["unfinishedCommands"][0]["remedy"] == REMEDY
-    cluster.view.Clear()
-    cluster.view.cluster.quorum = True
+    simulated.engine.elect("w")
     assert ADVICE not in hasys("status").output
-    cluster.connect_error = Unavailable("no server")
+    simulated.fail_requests(Unavailable("no server"))
     assert ADVICE in hasys("status").output
 
 
