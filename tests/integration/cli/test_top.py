@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing
 
 import pytest
+from google.protobuf.message import Message
 from textual.pilot import Pilot
 
+from hasys.api.schema.manifest import load
+from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.cli.top import status_feed
 from hasys.cli.top.app import TopApp
 from hasys.cli.top.cluster_state import Subject
@@ -16,9 +20,10 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli import degraded_cluster
-from tests.support.cli.fake_cluster import FakeCluster, contract_view, operation_ends
 from tests.support.cli.fixtures import Run
-from tests.support.cli.top_support import TERMINAL_SIZE, example_cluster, example_view, screen_text
+from tests.support.cli.samples import WEB_MANIFEST
+from tests.support.cli.simulated_cluster import PAIR_AND_WITNESS, SimulatedCluster
+from tests.support.cli.top_support import TERMINAL_SIZE, example_objects, example_view, screen_text
 from tests.support.messages import english, has_message
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, proves("A21")]
@@ -50,6 +55,37 @@ Tab: next table   Enter: details   Escape: back
  ⏎ Details  s Switchover  f Force  p Pause/stop  r Retry  / Filter  q Quit"""
 
 
+@pytest.fixture
+async def example(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SimulatedCluster]:
+    """Return an idle cluster with the example's objects and status. It uses the real clock, as Textual does."""
+    cluster = SimulatedCluster(monkeypatch, PAIR_AND_WITNESS, is_idle=True)
+    cluster.put(*example_objects())
+    cluster.give_status(example_view())
+    yield cluster
+    await cluster.close()
+
+
+@pytest.fixture
+async def web(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SimulatedCluster]:
+    """Return a cluster that starts the group web on n1 and carries out operations."""
+    cluster = SimulatedCluster(monkeypatch, PAIR_AND_WITNESS)
+    await cluster.connect().apply(load([("web.yaml", WEB_MANIFEST)]).objects)
+    yield cluster
+    await cluster.close()
+
+
+async def lose_node(cluster: SimulatedCluster, name: str) -> None:
+    cluster.nodes.cut_power(name, boots=False)
+    async with aclosing(cluster.connect().watch_status()) as statuses:
+        async for status in statuses:
+            if any((node.name, node.state) == (name, "Lost") for node in status.nodes):
+                return
+
+
+def stored_specs(cluster: SimulatedCluster) -> list[pb.OperationSpec]:
+    return [operation.spec for operation in cluster.operations()]
+
+
 async def wait_for_screen(pilot: Pilot[None], *texts: str) -> str:
     """Wait until the screen shows all of ``texts`` and return it. Only the test's timeout bounds the wait.
 
@@ -65,32 +101,29 @@ async def wait_for_screen(pilot: Pilot[None], *texts: str) -> str:
             return screen
 
 
-async def test_overview_fits_80x24_screen() -> None:
-    async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
+async def test_overview_fits_80x24_screen(example: SimulatedCluster) -> None:
+    async with TopApp(example.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         assert await wait_for_screen(pilot, "GroupAssigned", "Ready", "Details") == FULL_SCREEN
 
 
-async def test_long_reason_of_selected_row_is_shown_in_footer() -> None:
-    async with TopApp(FakeCluster(view=degraded_cluster.view(), status_watch_hangs=True)).run_test(
-        size=TERMINAL_SIZE
-    ) as pilot:
+async def test_long_reason_of_selected_row_is_shown_in_footer(example: SimulatedCluster) -> None:
+    example.give_status(degraded_cluster.view())
+    async with TopApp(example.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         assert "left to try" not in await wait_for_screen(pilot, "warehouse-management-database")
         await pilot.press("down")
         await wait_for_screen(pilot, "no other node is left to try")
 
 
-async def test_screen_uses_selected_language(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_screen_uses_selected_language(example: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HASYS_LANG", "ko")
-    async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
+    async with TopApp(example.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "그룹", "실행 중", "감시 노드", "과반수 확보")
         await pilot.press("s")
         await wait_for_screen(pilot, "web 그룹을 n1 노드에서 정상 중지한 뒤", "아니요, 취소합니다", "예: n2")
 
 
-async def test_switchover_is_confirmed_and_its_result_is_shown() -> None:
-    fake = example_cluster()
-    fake.changes = [operation_ends("Succeeded", milliseconds=140)]
-    async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
+async def test_switchover_is_confirmed_and_its_result_is_shown(web: SimulatedCluster) -> None:
+    async with TopApp(web.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "Running")
         await pilot.press("s")
         await wait_for_screen(
@@ -100,48 +133,47 @@ async def test_switchover_is_confirmed_and_its_result_is_shown() -> None:
             english("top.choice_yes", message=english("top.choice_best_node")),
             "Yes: n2",
         )
-        assert fake.operations == []
+        assert stored_specs(web) == []
         await pilot.press("down", "down", "enter")
-        await wait_for_screen(
-            pilot, english("cli_operation.done_in", operation="switchover of web to n2", duration="140ms")
+        screen = await wait_for_screen(pilot, "switchover of web to n2 done")
+    elapsed = format_elapsed(web.operations()[0].status.duration)
+    assert english("cli_operation.done_in", operation="switchover of web to n2", duration=elapsed) in screen
+    assert web.get("Group", "web").status.assignment.node == "n2"
+    assert stored_specs(web) == [
+        pb.OperationSpec(
+            type=pb.OperationSpec.Switchover, group="web", node="n2", job_wait={"seconds": 600}, actor="admin"
         )
-    assert fake.operations == [
-        pb.OperationSpec(type=pb.OperationSpec.Switchover, group="web", node="n2", job_wait={"seconds": 600})
     ]
 
 
 @pytest.mark.parametrize("keys", [["escape"], ["enter"]])
-async def test_escape_and_default_choice_do_nothing(keys: Sequence[str]) -> None:
-    fake = example_cluster()
-    async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
+async def test_escape_and_default_choice_do_nothing(web: SimulatedCluster, keys: Sequence[str]) -> None:
+    async with TopApp(web.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "Running")
         await pilot.press("p")
         await wait_for_screen(pilot, english("top.ask_pause", group="web"))
         await pilot.press(*keys)
         await wait_for_screen(pilot, english("cli.not_confirmed"))
-    assert fake.operations == []
+    assert stored_specs(web) == []
 
 
 @pytest.mark.parametrize(("typed", "confirmed"), [("web", True), ("wb", False), ("", False)])
-async def test_forced_failover_requires_typing_group_name(typed: str, confirmed: bool) -> None:
-    fake = example_cluster()
-    fake.changes = [operation_ends("Failed", "n2 is not ready")]
-    async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
+async def test_forced_failover_requires_typing_group_name(web: SimulatedCluster, typed: str, confirmed: bool) -> None:
+    async with TopApp(web.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "Running")
         await pilot.press("f")
         await wait_for_screen(pilot, english("top.force_warning").partition(",")[0], "Yes: n2")
         await pilot.press("down", "enter")
         await wait_for_screen(pilot, english("top.type_to_confirm", name="web"))
+        await lose_node(web, "n2")
         await pilot.press(*typed, "enter")
-        failure = english("cli_operation.failed", operation="failover of web to n2", message="n2 is not ready")
+        failure = english("cli_operation.failed", operation="failover of web to n2", message="n2 cannot take web: Lost")
         await wait_for_screen(pilot, failure if confirmed else english("cli.not_confirmed"))
-    assert len(fake.operations) == int(confirmed)
+    assert len(stored_specs(web)) == int(confirmed)
 
 
-async def test_footer_shows_keys_of_focused_table() -> None:
-    fake = example_cluster()
-    fake.changes = [operation_ends("Succeeded")]
-    async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
+async def test_footer_shows_keys_of_focused_table(web: SimulatedCluster) -> None:
+    async with TopApp(web.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         assert "Drain" not in await wait_for_screen(pilot, "s Switchover")
         await pilot.press("tab")
         assert "Switchover" not in await wait_for_screen(
@@ -151,11 +183,13 @@ async def test_footer_shows_keys_of_focused_table() -> None:
         await wait_for_screen(pilot, english("top.ask_drain", node="n2", note=""))
         await pilot.press("down", "enter")
         await wait_for_screen(pilot, english("cli_operation.done", operation="drain of n2"))
-    assert fake.operations == [pb.OperationSpec(type=pb.OperationSpec.Drain, node="n2", job_wait={"seconds": 600})]
+    assert stored_specs(web) == [
+        pb.OperationSpec(type=pb.OperationSpec.Drain, node="n2", job_wait={"seconds": 600}, actor="admin")
+    ]
 
 
-async def test_enter_opens_group_details_and_escape_closes_them() -> None:
-    async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
+async def test_enter_opens_group_details_and_escape_closes_them(example: SimulatedCluster) -> None:
+    async with TopApp(example.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "GroupRunning")
         await pilot.press("enter")
         page = await wait_for_screen(
@@ -166,8 +200,8 @@ async def test_enter_opens_group_details_and_escape_closes_them() -> None:
         await wait_for_screen(pilot, "NODE  ROLE")
 
 
-async def test_filter_applies_to_every_table_until_escape() -> None:
-    async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
+async def test_filter_applies_to_every_table_until_escape(example: SimulatedCluster) -> None:
+    async with TopApp(example.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "GroupRunning")
         await pilot.press("slash")
         await wait_for_screen(pilot, english("top.filter_placeholder"))
@@ -179,9 +213,8 @@ async def test_filter_applies_to_every_table_until_escape() -> None:
         assert not has_message(await wait_for_screen(pilot, "Witness", "MONITOR", "GroupRunning"), "top.filter_active")
 
 
-async def test_selection_is_kept_when_rows_change() -> None:
-    fake = example_cluster()
-    app = TopApp(fake)
+async def test_selection_is_kept_when_rows_change(example: SimulatedCluster) -> None:
+    app = TopApp(example.connect())
     async with app.run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "Witness")
         await pilot.press("tab")
@@ -191,16 +224,17 @@ async def test_selection_is_kept_when_rows_change() -> None:
             await pilot.pause()
         updated = example_view()
         updated.nodes.insert(0, api.NodeView(name="a", role="Observer", state="Ready"))
-        app.feed.snapshot = app.feed.snapshot.with_status(updated)
-        app.redraw()
+        example.give_status(updated)
         await wait_for_screen(pilot, "Observer")
         assert app.subject == Subject("nodes", "n2")
 
 
-async def test_lost_server_is_reported_and_last_state_stays_visible() -> None:
-    app = TopApp(example_cluster())
+async def test_lost_server_is_reported_and_last_state_stays_visible(example: SimulatedCluster) -> None:
+    app = TopApp(example.connect())
     async with app.run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "quorum")
+        example.fail_requests(error := Unavailable("no server"))
+        example.stream_error = error
         app.feed.last_response_at -= 10
         app.redraw()
         # The headline shows 10 s, 11 s or 12 s, and its end does not fit on the screen.
@@ -211,38 +245,29 @@ async def test_lost_server_is_reported_and_last_state_stays_visible() -> None:
         await wait_for_screen(pilot, "leader n1 (term 4)")
 
 
-class _FlakyCluster(FakeCluster):
-    """A cluster whose first status watches fail."""
+async def test_watch_that_fails_to_start_is_retried(example: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    errors = [Unavailable("no leader")]
 
-    make_error: Callable[[], Exception] = staticmethod(lambda: Unavailable("no leader"))
-    failures_left = 1
+    def fail_once(request: Message) -> None:
+        if errors and isinstance(request, api.StatusRequest):
+            raise errors.pop()
 
-    async def watch_status(self, group: str = "") -> AsyncIterator[api.StatusResponse]:
-        if self.failures_left:
-            self.failures_left -= 1
-            raise self.make_error()
-        async for status in super().watch_status(group):
-            yield status
-
-
-async def test_watch_that_fails_to_start_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(status_feed, "_RETRY_SECONDS", 0.0)
-    async with TopApp(_FlakyCluster(view=contract_view(), status_watch_hangs=True)).run_test(
-        size=TERMINAL_SIZE
-    ) as pilot:
+    example.before_request = fail_once
+    async with TopApp(example.connect()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "leader n1 (term 4)")
+    assert not errors
 
 
-async def test_permanent_error_exits_with_reason() -> None:
-    fake = _FlakyCluster(view=contract_view(), status_watch_hangs=True)
-    fake.make_error = lambda: Refused("the certificate is not accepted")
-    app = TopApp(fake)
+async def test_permanent_error_exits_with_reason(example: SimulatedCluster) -> None:
+    example.fail_requests(Refused("the certificate is not accepted"), api.StatusRequest)
+    app = TopApp(example.connect())
     async with asyncio.timeout(60):
         await app.run_async(headless=True, size=TERMINAL_SIZE)
     assert str(app.failure) == "the certificate is not accepted"
 
 
-def test_top_without_terminal_is_refused_in_one_line(hasys: Run, cluster: FakeCluster) -> None:
+def test_top_without_terminal_is_refused_in_one_line(hasys: Run, simulated: SimulatedCluster) -> None:
     result = hasys("top")
     assert result.exit_code == 1
     assert result.stderr == f"hasys: {english('top.needs_terminal')}\n"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hasys.cli.top.app import TopApp
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.cli.fake_cluster import FakeCluster, contract_view, web_group, web_ip
+from tests.support.cli.samples import contract_view, web_group, web_ip
 
 TERMINAL_SIZE = (80, 24)
 """The smallest terminal that must be supported."""
@@ -45,17 +45,15 @@ def example_view() -> api.StatusResponse:
     return status
 
 
-def example_cluster() -> FakeCluster:
-    """Return a fake cluster whose objects match :func:`example_view`."""
-    fake = FakeCluster(view=example_view(), status_watch_hangs=True)
+def example_objects() -> list[pb.Group | pb.VirtualIP | pb.Application | pb.Event]:
+    """Return the objects that match :func:`example_view`."""
     program = web_app("Failed")
     program.status.exit_code, program.status.exited = 3, True
     program.status.output, program.status.message = "first line\nno such page\n", "it ended with 3"
     group = web_group()
     group.status.assignment.cause = "preferred node"
-    fake.put(group, web_ip(), program, make_event(1, "GroupAssigned", "web goes to n1: preferred node"))
-    fake.put(make_event(2, "GroupRunning", "web runs on n1"))
-    return fake
+    assigned = make_event(1, "GroupAssigned", "web goes to n1: preferred node")
+    return [group, web_ip(), program, assigned, make_event(2, "GroupRunning", "web runs on n1")]
 
 
-__all__ = ["TERMINAL_SIZE", "example_cluster", "example_view", "make_event", "screen_text", "web_app"]
+__all__ = ["TERMINAL_SIZE", "example_objects", "example_view", "make_event", "screen_text", "web_app"]

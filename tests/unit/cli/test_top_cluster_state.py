@@ -15,8 +15,8 @@ from hasys.cli.top.details import render_details
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.cli.fake_cluster import web_group, web_ip
-from tests.support.cli.top_support import example_cluster, example_view, make_event, web_app
+from tests.support.cli.samples import web_group, web_ip
+from tests.support.cli.top_support import example_objects, example_view, make_event, web_app
 from tests.support.messages import english, has_message, starts_with_message
 
 pytestmark = proves("A21")
@@ -34,8 +34,7 @@ def _changes(
 
 def example_snapshot() -> ClusterSnapshot:
     """Return the snapshot that a watch of the example cluster produces."""
-    added = [api.Change(type=api.WatchResponse.ADDED, object=obj) for obj in example_cluster().objects.values()]
-    return ClusterSnapshot().with_status(example_view()).with_changes(added)
+    return ClusterSnapshot().with_status(example_view()).with_changes(_changes(*example_objects()))
 
 
 def test_each_table_has_expected_rows() -> None:
