@@ -10,10 +10,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hasys.cli.main import app
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.simulated_cluster import PAIR_AND_WITNESS, SimulatedCluster, simulated_cluster
 
-__all__ = ["cluster", "cluster_dir", "hasys", "simulated", "store", "utc_timezone"]
+__all__ = ["cluster_dir", "hasys", "simulated", "store", "utc_timezone"]
 
 Run = Callable[..., Result]
 
@@ -52,14 +51,6 @@ def cluster_dir(hasys: Run, tmp_path: Path) -> Path:
     result = hasys("init", "--cluster", "demo", *nodes, "--out", out)
     assert result.exit_code == 0, result.output
     return out
-
-
-@pytest.fixture
-def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
-    """Return the fake cluster that every command in the test connects to."""
-    fake = FakeCluster()
-    monkeypatch.setattr("hasys.cli.cluster_connection.connect", lambda: fake)
-    return fake
 
 
 @pytest.fixture
