@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.warnings import find_warnings
-from tests.support.cli.fake_cluster import web_group
+from tests.support.api.objects import group
 from tests.support.messages import starts_with_message
 
 
 def test_warns_when_stop_timeout_may_outlast_shutdown() -> None:
-    short, long = web_group(), web_group()
-    long.spec.failover.stop_timeout.FromSeconds(2400)
-    [line] = find_warnings([pb.Object(group=short), pb.Object(group=long)])
+    short, long = group("web"), group("web")
+    long.group.spec.failover.stop_timeout.FromSeconds(2400)
+    [line] = find_warnings([short, long])
     assert starts_with_message(line, "apply_workflow.long_stop_timeout", group="web", stop_timeout="40m")

@@ -2,28 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
-from types import SimpleNamespace
+import asyncio
+from collections.abc import Callable
 
 import anyio
 import pytest
 
-from hasys.api.schema.kinds import wrap
+from hasys.api.schema.kinds import Ref
 from hasys.util.commands import IdleTimeout
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.resource_progress import ResyncWatch, timeout_unless_progressing
 from tests.support.asyncio_backend import anyio_backend  # noqa: F401
-from tests.support.cli.fake_cluster import web_ip
+from tests.support.workflows.cluster import web_manifests
+from tests.support.workflows.store import Store
 
 pytestmark = pytest.mark.anyio
 
 
-async def watch_progress_for_a_day(_kinds: object) -> AsyncIterator[api.WatchResponse]:
-    resource = web_ip("Stopping")
+async def report_progress_for_a_day(store: Store) -> None:
+    """Afterward the status keeps changing, but shows no progress."""
     for minute in range(1, 2000):
-        resource.status.progress = min(minute, 1440)
-        yield api.WatchResponse(changes=[api.Change(object=wrap(resource))])
+        address = Ref("VirtualIP", "web", "web-ip")
+        store.set_status(address, node="n1", state="Stopping", message=f"minute {minute}", progress=min(minute, 1440))
         await anyio.sleep(60)
 
 
@@ -31,10 +32,13 @@ async def watch_progress_for_a_day(_kinds: object) -> AsyncIterator[api.WatchRes
     ("timeout", "group", "waited"), [(IdleTimeout(90), "web", 86430), (IdleTimeout(90), "db", 90), (90.0, "web", 90)]
 )
 async def test_idle_timeout_counts_from_the_last_progress_of_its_group(timeout: float, group: str, waited: int) -> None:
-    began = anyio.current_time()
+    store = Store()
+    await store.client.apply(web_manifests())
+    began, agent = anyio.current_time(), asyncio.create_task(report_progress_for_a_day(store))
     with pytest.raises(TimeoutError):
-        async with timeout_unless_progressing(SimpleNamespace(watch=watch_progress_for_a_day), timeout, [group]):
+        async with timeout_unless_progressing(store.client, timeout, [group]):
             await anyio.sleep_forever()
+    agent.cancel()
     assert anyio.current_time() - began == pytest.approx(waited, abs=5)
 
 
