@@ -17,9 +17,9 @@ from hasys.model.errors import ConfigRefused, Unreached
 from hasys.node.supervision import shutdown_drain
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.cli.fake_cluster import FakeCluster, operation_ends, web_group
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.messages import english, has_message, pattern
+from tests.support.workflows.cluster import Simulation, web_manifests
 
 
 def hand_over(config: NodeConfig) -> None:
@@ -27,61 +27,63 @@ def hand_over(config: NodeConfig) -> None:
 
 
 @pytest.fixture
-def local_cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
-    fake = FakeCluster()
-    monkeypatch.setattr("hasys.node.supervision.shutdown_drain._create_client", lambda _config: fake)
-    return fake
+def local_cluster(cluster_dir: Path, simulation: Simulation, monkeypatch: pytest.MonkeyPatch) -> Simulation:
+    monkeypatch.setattr(shutdown_drain, "_create_client", lambda _config: simulation.client)
+    return simulation
 
 
 def test_handover_drains_node_and_waits_for_completion(
-    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    local_cluster.put(web_group())
-    local_cluster.changes = [operation_ends("Running"), operation_ends("Succeeded", "n1 has no groups")]
+    local_cluster.apply(*web_manifests())
     hand_over(load(cluster_dir / "n1"))
-    assert local_cluster.operations == [pb.OperationSpec(type=pb.OperationSpec.Drain, node="n1", reason="shutdown")]
-    assert capsys.readouterr().err == english("hand_over.result", message="web: n1 has no groups") + "\n"
+    (drain,) = local_cluster.operations()
+    assert drain.spec == pb.OperationSpec(type=pb.OperationSpec.Drain, node="n1", reason="shutdown", actor="admin")
+    assert (drain.status.state, local_cluster.group("web").status.assignment.node) == ("Succeeded", "n2")
+    assert capsys.readouterr().err == english("hand_over.result", message=f"web: {drain.status.message}") + "\n"
 
 
 def test_shutdown_job_timeout_is_extended_for_long_stop(
-    local_cluster: FakeCluster, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    local_cluster: Simulation, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
-    group = web_group()
-    group.spec.failover.stop_timeout.FromSeconds(3000)
-    local_cluster.put(group)
-    local_cluster.changes = [operation_ends("Succeeded")]
+    local_cluster.apply(*web_manifests(failover={"stopTimeout": "3000s"}))
     hand_over(load(cluster_dir / "n1"))
     assert "JobTimeoutSec=3310s" in (tmp_path / "reboot.target.d/zzz-hasys.conf").read_text()
     assert systemctl.calls == ["daemon-reload"]
 
 
 def test_group_that_is_moving_away_counts_as_local(
-    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    group = web_group()
-    group.status.assignment.node, group.status.assignment.previous_node = "n2", "n1"
-    local_cluster.put(group)
-    local_cluster.changes = [operation_ends("Succeeded")]
+    local_cluster.apply(*web_manifests())
+    local_cluster.agents.hang()
+    local_cluster.run(local_cluster.admin.create_operation(pb.OperationSpec(type="Switchover", group="web")))
+    local_cluster.sleep(1)
+    assignment = local_cluster.group("web").status.assignment
+    assert (assignment.node, assignment.previous_node) == ("n2", "n1")
+    local_cluster.loop.call_later(1, local_cluster.agents.resume)
     hand_over(load(cluster_dir / "n1"))
-    assert "web: Succeeded" in capsys.readouterr().err
+    drain = local_cluster.operations()[-1]
+    assert drain.status.state == "Succeeded"
+    assert f"web: {drain.status.message}" in capsys.readouterr().err
 
 
 def test_node_without_groups_reports_that_and_is_still_drained(
-    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    local_cluster.put(web_group())
-    local_cluster.changes = [operation_ends("Succeeded")]
+    local_cluster.apply(*web_manifests())
     hand_over(load(cluster_dir / "n2"))
-    assert len(local_cluster.operations) == 1
+    assert len(local_cluster.operations()) == 1
+    assert local_cluster.machine.node("n2").status.state == "Drained"
     assert has_message(capsys.readouterr().err, "hand_over.no_groups")
 
 
 @pytest.mark.parametrize("reason", ["no server reached", "there is no majority"])
 def test_handover_gives_up_and_lets_node_stop_when_cluster_is_unavailable(
-    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str], reason: str
+    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str], reason: str
 ) -> None:
-    local_cluster.connect_error = Unreached(reason)
+    local_cluster.client.error = Unreached(reason)
     hand_over(load(cluster_dir / "n1"))
     assert has_message(capsys.readouterr().err, "hand_over.failed", error=reason)
 
@@ -93,13 +95,12 @@ def script_guard(monkeypatch: pytest.MonkeyPatch, is_permitted: Callable[[], boo
         return {"groups": [{"group": "web", "planned": None, "permitted": is_permitted(), "remaining_ms": 0}]}
 
     monkeypatch.setattr(shutdown_drain.guard, "connect", lambda *_, **__: nullcontext(SimpleNamespace(status=status)))
-    monkeypatch.setattr(shutdown_drain, "_POLL_SECONDS", 0.001)
 
 
 def test_node_without_majority_tries_to_drain_until_its_leases_have_ended(
-    local_cluster: FakeCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
+    local_cluster: Simulation, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    local_cluster.connect_error = Unreached("no server reached")
+    local_cluster.client.error = Unreached("no server reached")
     answers = [True, True, False, False]
     script_guard(monkeypatch, lambda: answers.pop(0))
     hand_over(load(cluster_dir / "n1"))
@@ -107,48 +108,50 @@ def test_node_without_majority_tries_to_drain_until_its_leases_have_ended(
 
 
 def test_drain_is_repeated_if_the_majority_returns_before_the_lease_ends(
-    local_cluster: FakeCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
+    local_cluster: Simulation, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    local_cluster.put(web_group())
-    local_cluster.changes = [operation_ends("Succeeded")]
-    local_cluster.connect_error = Unreached("no server reached")
-    script_guard(monkeypatch, lambda: not setattr(local_cluster, "connect_error", None))
+    local_cluster.apply(*web_manifests())
+    local_cluster.client.error = Unreached("no server reached")
+    script_guard(monkeypatch, lambda: not setattr(local_cluster.client, "error", None))
     hand_over(load(cluster_dir / "n1"))
-    assert len(local_cluster.operations) == 1
+    assert [drain.status.state for drain in local_cluster.operations()] == ["Succeeded"]
 
 
 def test_group_that_needs_no_majority_does_not_block_the_shutdown(
-    local_cluster: FakeCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    local_cluster: Simulation, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    local_cluster.connect_error = Unreached("no server reached")
+    local_cluster.client.error = Unreached("no server reached")
     script_guard(monkeypatch, lambda: True)
-    monkeypatch.setattr(shutdown_drain, "_TIMEOUT_MARGIN_SECONDS", 0.01)
     hand_over(load(cluster_dir / "n1"))
     assert has_message(capsys.readouterr().err, "hand_over.failed")
 
 
 def test_failed_drain_is_reported_with_its_reason(
-    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    local_cluster.put(web_group())
-    local_cluster.changes = [operation_ends("Failed", "no other node can take web")]
+    local_cluster.apply(*web_manifests())
+    local_cluster.agents.hang()
+    undrain = local_cluster.admin.create_operation(pb.OperationSpec(type="Undrain", node="n1"))
+    local_cluster.loop.call_later(1, local_cluster.loop.create_task, undrain)
     hand_over(load(cluster_dir / "n1"))
-    assert "web: no other node can take web" in capsys.readouterr().err
+    assert local_cluster.operations()[0].status.state == "Failed"
+    assert "web: " + english("placement.drain_cancelled", node="n1") in capsys.readouterr().err
 
 
 def test_wait_is_bounded_by_stop_timeout_of_groups(
-    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("hasys.node.supervision.shutdown_drain._TIMEOUT_MARGIN_SECONDS", 0.0)
-    group = web_group()
-    group.spec.failover.stop_timeout.FromMilliseconds(20)
-    local_cluster.put(group)
+    local_cluster.apply(*web_manifests(failover={"stopTimeout": "2s"}))
+    local_cluster.agents.hang()
     hand_over(load(cluster_dir / "n1"))
     assert has_message(
         capsys.readouterr().err,
         "workflow.timed_out",
-        seconds="0.02",
-        reason=re.compile(pattern("operation_wait.still_pending", description="drain of n1", state="Pending")),
+        seconds="2",
+        reason=re.compile(
+            pattern("operation_wait.still_pending", description="drain of n1", state=re.compile("Running.*"))
+        ),
     )
 
 
@@ -159,9 +162,8 @@ def append_settings(directory: Path, text: str) -> Path:
 
 @proves("A22")
 def test_a22_common_stop_runs_after_handover_and_reports_exit_status(
-    local_cluster: FakeCluster, cluster_dir: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    local_cluster: Simulation, cluster_dir: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    local_cluster.changes = [operation_ends("Succeeded", "n1 has no groups")]
     marker = tmp_path / "stopped"
     hand_over(
         load(append_settings(cluster_dir / "n1", f"commonStop: {{command: [sh, -c, 'echo x >{marker}; exit 3']}}\n"))
@@ -173,9 +175,9 @@ def test_a22_common_stop_runs_after_handover_and_reports_exit_status(
 
 
 def test_slow_or_missing_common_stop_does_not_block_shutdown(
-    local_cluster: FakeCluster, cluster_dir: Path, capfd: pytest.CaptureFixture[str]
+    local_cluster: Simulation, cluster_dir: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    local_cluster.connect_error = Unreached("no server reached")
+    local_cluster.client.error = Unreached("no server reached")
     hand_over(load(append_settings(cluster_dir / "n1", "commonStop: {command: [sleep, '600'], timeout: 100ms}\n")))
     assert has_message(
         capfd.readouterr().err,
