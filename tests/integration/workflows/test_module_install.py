@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -33,9 +33,9 @@ from hasys.workflows.installation.upgrade import OBJECTS_KEY
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 from hasys.workflows.volumes import module_volume_setup
 from tests import ROOT
-from tests.support.cli import virtual_time
-from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.messages import has_message, pattern
+from tests.support.workflows.agents import exited
+from tests.support.workflows.cluster import Simulation, manifest
 
 VALUES = {
     "address": "192.0.2.9/24", "unit": "mariadb.service", "folder": "/var/lib/mysql", "socket": "/run/m.sock",
@@ -44,6 +44,8 @@ VALUES = {
 }  # fmt: skip
 GROUP, CONFIG = Ref("Group", "", "db"), Ref("ReplicatedDirectory", "db", "db-config")
 SERVER, OWN_MONITOR = Ref("SystemdUnit", "db", "db-server"), Ref("Monitor", "db", "disk")
+DATA = Ref("ReplicatedDirectory", "db", "db-data")
+TIMEOUT_SECONDS = 20
 ADDITIONS = """\
 apiVersion: hasys/v1
 kind: Monitor
@@ -57,31 +59,36 @@ spec: {address: 192.0.2.10/24}
 """
 
 
-class Servers(FakeCluster):
-    """Two servers on which MariaDB is enabled and running, with a store that prunes and deletes."""
+class Servers:
+    """The machines n1 and n2 of a simulated cluster, on which MariaDB is enabled and running."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, simulation: Simulation) -> None:
+        self.simulation, self.client = simulation, simulation.client
         self.units = {node: {"enabled", "active"} for node in ("n1", "n2")}
         self.bind_address = {"n1": "0.0.0.0", "n2": "127.0.0.1"}
         self.file_system, self.own_address_lines, self.failing = "ext2/ext3", "", ("", "")
+        self.monitor_errors: dict[str, str] = {}
         self.history: list[str] = []
         self.metadata_removals: list[str] = []
-        self.view.nodes.add(name="n1", addresses=["192.0.2.1"], state="Ready")
-        self.view.nodes.add(name="n2", state="Ready")
+        self.client.after_call = self._record
+        simulation.agents.run_program = lambda node, command: exited(*self._run(node, shlex.join(command)))
+        simulation.serve_nodes(
+            "TryMonitor", lambda request: api.TryMonitorResponse(trouble=self.monitor_errors.get(request.node, ""))
+        )
+
+    @property
+    def objects(self) -> dict[Ref, pb.Object]:
+        return self.simulation.objects("db")
 
     @property
     def group(self) -> pb.Group:
-        return self.objects[GROUP].group
+        return self.simulation.group("db")
 
-    async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
-        operation = pb.Operation(spec=spec, status=pb.OperationStatus(state="Succeeded"))
-        if spec.type == pb.OperationSpec.Run:
-            exit_code, output = self._run(spec.node, shlex.join(spec.command))
-            operation.status.run.CopyFrom(pb.RunResult(exited=True, exit_code=exit_code, output=output))
-        else:
-            self.history.append(f"{pb.OperationSpec.Type.Name(spec.type)} {spec.node}".strip())
-        return operation
+    def _record(self, request: object) -> None:
+        if isinstance(request, api.ApplyRequest) and not request.dry_run:
+            self.history.append("apply")
+        elif isinstance(request, api.CreateOperationRequest) and request.spec.type != pb.OperationSpec.Run:
+            self.history.append(f"{pb.OperationSpec.Type.Name(request.spec.type)} {request.spec.node}".strip())
 
     def _run(self, node: str, command: str) -> tuple[int, str]:
         unit = self.units[node]
@@ -105,40 +112,33 @@ class Servers(FakeCluster):
         }
         return 0, next((output for part, output in outputs.items() if part in command), "")
 
-    async def apply(self, objects: Sequence[pb.Object], **options: bool) -> api.ApplyResponse:
-        if not options["dry_run"]:
-            self.history.append("apply")
-            if options["prune"]:
-                self.objects = {ref: obj for ref, obj in self.objects.items() if ref in set(map(ref_of, objects))}
-        return await super().apply(objects, **options)
-
-    async def delete(self, ref: Ref) -> api.DeleteResponse:
-        self.objects = {key: obj for key, obj in self.objects.items() if ref.name not in (key.name, key.group)}
-        return api.DeleteResponse()
-
 
 @pytest.fixture
-def servers(monkeypatch: pytest.MonkeyPatch) -> Servers:
-    monkeypatch.setattr(modules, "wait_until_running", AsyncMock(return_value=[]))
-    return Servers()
+def servers(simulation: Simulation) -> Servers:
+    return Servers(simulation)
 
 
 def plan(servers: Servers, values: Mapping[str, str] = {}, *, is_upgrade: bool = False) -> modules.InstallPlan:
-    module, cluster = builtin_modules()["mariadb"], cast(Client, servers)
-    return virtual_time.run(
-        modules.plan_install(cluster, module, "db", ["n1", "n2"], {**VALUES, **values}, is_upgrade=is_upgrade)
+    module, values = builtin_modules()["mariadb"], {**VALUES, **values}
+    return servers.simulation.run(
+        modules.plan_install(servers.client, module, "db", ["n1", "n2"], values, is_upgrade=is_upgrade)
     )
 
 
+def execute(servers: Servers, planned: modules.InstallPlan) -> None:
+    servers.simulation.run(modules.execute_install(servers.client, planned, TIMEOUT_SECONDS))
+
+
 def install(servers: Servers, values: Mapping[str, str] = {}, *, is_upgrade: bool = False) -> None:
-    planned = plan(servers, values, is_upgrade=is_upgrade)
-    virtual_time.run(modules.execute_install(cast(Client, servers), planned, 60))
+    execute(servers, plan(servers, values, is_upgrade=is_upgrade))
 
 
 def install_and_run_on(servers: Servers, node: str, values: Mapping[str, str] = {}) -> None:
     servers.bind_address["n2"] = "0.0.0.0"
     install(servers, values)
-    servers.group.status.phase, servers.group.status.assignment.node = "Running", node
+    if node != "n1":
+        servers.simulation.operate("Switchover", group="db", node=node)
+    assert (servers.group.status.phase, servers.group.status.assignment.node) == ("Running", node)
     servers.history.clear()
 
 
@@ -170,7 +170,7 @@ def test_configuration_is_replicated_and_mounted_before_the_service_starts(serve
 
 def test_write_mode_applies_to_the_data_and_not_to_the_configuration(servers: Servers) -> None:
     install(servers, {"write-mode": "WriteBack"})
-    data = servers.objects[Ref("ReplicatedDirectory", "db", "db-data")]
+    data = servers.objects[DATA]
     assert data.replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteBack
     assert servers.objects[CONFIG].replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteThrough
 
@@ -186,7 +186,7 @@ def test_service_on_loopback_is_refused_with_the_setting_to_change(servers: Serv
 
 
 def test_module_installs_without_new_features_while_a_member_is_old(servers: Servers) -> None:
-    servers.objects[Ref("Cluster", "", "shop")] = pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(level=19)))
+    servers.simulation.set_level(19)
     servers.bind_address["n2"] = "0.0.0.0"
     planned = plan(servers)
     assert has_message(planned.warnings[0], "module_install.level_too_low")
@@ -228,19 +228,19 @@ class VolumeInstall:
     def __init__(self, servers: Servers, monkeypatch: pytest.MonkeyPatch, directory: Path, level: int) -> None:
         self.source, self.volume, self.remedies = directory / "source", directory / "volume", list[str]()
         self.fault: Callable[[str], object] = lambda step: None
-        self._servers, self._send = servers, AsyncMock()
+        self._servers = servers
         for path in (self.source, self.volume):
             path.mkdir()
         (self.source / "rows").write_text("first")
-        monkeypatch.setattr("hasys.workflows.tracking._send", self._send)
         monkeypatch.setattr(module_volume_setup, "call_step", self._call_step)
         monkeypatch.setattr("hasys.workflows.volumes.create.provision_replicas", AsyncMock())
-        servers.objects[Ref("Cluster", "", "shop")] = pb.Object(cluster={"status": {"level": level}})
+        servers.simulation.set_level(level)
         volume = module_volume_setup.PendingVolume(Mock(device="/dev/drbd0"), ["n1", "n2"], "/dev/sdb", "/srv", "")
         self._plan = replace(plan(servers), volume=volume)
 
     async def _call_step(self, cluster: Client, node: str, call: StepCall[Any], reason: str) -> object:
-        self.remedies.append(self._send.call_args.args[1].remedy)  # A killed command would leave this one.
+        (record,) = self._servers.simulation.machine.cluster().status.unfinished_commands
+        self.remedies.append(record.remedy)  # A killed command would leave this one.
         self.fault(name := call.step.declaration.__name__)
         await asyncio.sleep(1)
         if name == "commit":
@@ -260,9 +260,9 @@ class VolumeInstall:
                     task.cancel()
 
             self.fault = fault
-            await modules.execute_install(cast(Client, self._servers), self._plan, 60)
+            await modules.execute_install(self._servers.client, self._plan, TIMEOUT_SECONDS)
 
-        virtual_time.run(install())
+        self._servers.simulation.run(install())
 
 
 @pytest.mark.parametrize(
@@ -311,7 +311,6 @@ def test_final_copy_does_not_replace_what_a_service_that_was_started_by_hand_has
     install = VolumeInstall(servers, monkeypatch, tmp_path, LARGE_DATA)
     with pytest.raises(Refused):
         install.run(failing="unmount")
-    monkeypatch.setattr(modules, "find_interrupted", AsyncMock(return_value=pb.UnfinishedCommand(interrupted=True)))
     servers.units["n1"].add("active")
     (install.source / "rows").write_text("written meanwhile")
     with pytest.raises(Refused, match=pattern("volume_workflow.copy_outdated", node="n1")):
@@ -323,51 +322,68 @@ def test_final_copy_does_not_replace_what_a_service_that_was_started_by_hand_has
     assert (install.volume / "rows").read_text() == "written meanwhile"
 
 
-def fail_after_apply(
-    monkeypatch: pytest.MonkeyPatch, servers: Servers, error: BaseException, state: str = "Failed", **in_sync: Any
-) -> None:
-    async def wait_until_running(*_: object) -> None:
-        servers.group.status.directories.CopyFrom(pb.CopySet(**in_sync))
-        for directory in (obj.replicated_directory for obj in servers.objects.values()):
-            for node, life in in_sync.get("members", {}).items() if directory.spec.path else ():
-                directory.status.copies[node].directory.life = life
-        servers.objects[SERVER].systemd_unit.status.state = state
-        raise error
+def fail_in_directories(servers: Servers) -> None:
+    """The group fails before any node has written to its directories."""
+    for name in (DATA.name, CONFIG.name):
+        servers.simulation.agents.end_starts(name, "n1", "n2", state="Failed")
+    servers.simulation.agents.end_starts(SERVER.name, "n1", "n2", state="Stopped")
 
-    monkeypatch.setattr(modules, "wait_until_running", wait_until_running)
+
+def hang_after_failover(servers: Servers) -> None:
+    agents = servers.simulation.agents
+    agents.end_starts(SERVER.name, "n1", state="Failed")
+    agents.end_starts("db-ip", "n2", state="Starting")
+    agents.end_starts(SERVER.name, "n2", state="Stopped")
+
+
+def fail_after_failover_while_n1_lags(servers: Servers) -> None:
+    servers.simulation.agents.lagging.add("n1")
+    servers.simulation.agents.end_starts(SERVER.name, "n1", "n2", state="Failed")
+
+
+def interrupt_after_apply(servers: Servers) -> None:
+    def interrupt(request: object) -> None:
+        if isinstance(request, api.ApplyRequest) and not request.dry_run and (task := asyncio.current_task()):
+            servers.simulation.loop.call_later(1, task.cancel)
+
+    for name in (DATA.name, CONFIG.name):
+        servers.simulation.agents.end_starts(name, "n1", state="Starting")
+    servers.simulation.agents.end_starts(SERVER.name, "n1", state="Stopped")
+    servers.client.after_call = interrupt
 
 
 @pytest.mark.parametrize(
-    ("error", "in_sync", "node"),
+    ("fault", "error", "in_sync", "node"),
     [
-        (Refused("failed"), {}, "n1"),
-        (TimedOut("blocked"), {"writer": "n2", "members": {"n1": "a", "n2": "b"}}, "n1"),
-        (Refused("failed"), {"writer": "n2", "members": {"n2": "b"}}, "n2"),
-        (asyncio.CancelledError(), {}, "n1"),
+        (fail_in_directories, Refused, ("", ["n1"]), "n1"),
+        (hang_after_failover, TimedOut, ("n2", ["n1", "n2"]), "n1"),
+        (fail_after_failover_while_n1_lags, Refused, ("n2", ["n2"]), "n2"),
+        (interrupt_after_apply, asyncio.CancelledError, ("", ["n1"]), "n1"),
     ],
 )
 def test_failed_group_is_deleted_and_the_service_runs_only_where_the_data_is_current(
-    servers: Servers, monkeypatch: pytest.MonkeyPatch, error: BaseException, in_sync: dict[str, Any], node: str
+    servers: Servers, fault: Callable[[Servers], None], error: type[BaseException], in_sync: object, node: str
 ) -> None:
-    fail_after_apply(monkeypatch, servers, error, **in_sync)
-    with pytest.raises(type(error)):
+    records, machine = list[pb.CopySet](), servers.simulation.machine
+    machine.subscribe(lambda *_: records.extend(obj.group.status.directories for obj in machine.list("Group")))
+    fault(servers)
+    with pytest.raises(error):
         install(servers)
+    assert (records[-1].writer, sorted(records[-1].members)) == in_sync
     assert GROUP not in servers.objects
     assert {name: states for name, states in servers.units.items() if states} == {node: {"enabled", "active"}}
     assert servers.metadata_removals == [*({"n1", "n2"} - {node}), node]
 
 
-def test_database_that_is_still_recovering_at_the_timeout_is_left_alone(
-    servers: Servers, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    fail_after_apply(monkeypatch, servers, TimedOut("starting"), "Starting")
+def test_database_that_is_still_recovering_at_the_timeout_is_left_alone(servers: Servers) -> None:
+    servers.simulation.agents.end_starts(SERVER.name, "n1", state="Starting")
     with pytest.raises(TimedOut):
         install(servers)
     assert (GROUP in servers.objects, any(servers.units.values()), servers.history) == (True, False, ["apply"])
 
 
-def test_undo_command_that_fails_is_printed(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
-    fail_after_apply(monkeypatch, servers, Refused("failed"))
+def test_undo_command_that_fails_is_printed(servers: Servers) -> None:
+    fail_in_directories(servers)
     servers.failing = "n1", "systemctl enable"
     with pytest.raises(
         Refused, match=pattern("module_install.undo_failed", command="systemctl enable mariadb.service")
@@ -379,9 +395,11 @@ def test_undo_command_that_fails_is_printed(servers: Servers, monkeypatch: pytes
 def test_upgrade_deletes_only_what_the_module_created(servers: Servers, has_record: bool) -> None:
     install_and_run_on(servers, "n1")
     if not has_record:
-        del servers.group.spec.module.answers[OBJECTS_KEY]
-    servers.objects |= {ref_of(obj): obj for obj in load([("own", ADDITIONS)]).objects}
-    servers.objects[SERVER].systemd_unit.spec.after.append("db-ip-backup")
+        with servers.simulation.editing(GROUP) as group:
+            del group.spec.module.answers[OBJECTS_KEY]
+    servers.simulation.apply(*load([("own", ADDITIONS)]).objects)
+    with servers.simulation.editing(SERVER) as server:
+        server.spec.after.append("db-ip-backup")
     before = set(servers.objects)
     install(servers, {"config": "local"}, is_upgrade=True)
     assert before - set(servers.objects) == {CONFIG}
@@ -391,7 +409,8 @@ def test_upgrade_deletes_only_what_the_module_created(servers: Servers, has_reco
 
 def test_upgrade_refuses_another_storage_type_before_anything_changes(servers: Servers) -> None:
     install_and_run_on(servers, "n1")
-    servers.group.spec.module.answers["data"] = "volume"
+    with servers.simulation.editing(GROUP) as group:
+        group.spec.module.answers["data"] = "volume"
     with pytest.raises(Refused, match=pattern("module_install.storage_changed", group="db")):
         install(servers, {"data": "directory"}, is_upgrade=True)
     assert servers.history == []
@@ -404,9 +423,10 @@ def test_upgrade_keeps_later_changes_of_the_parts(servers: Servers) -> None:
     editor.remove_path("/var/lib/mysql/tmp")
     worker = ServiceProfile("worker.service", Prerequisites("n1", "worker.service"), data_directories=("/srv/queue",))
     editor.add(load([("added", render_manifest(worker, "db", ["n1"], None))]).objects)
-    changed, status = editor.finish({"mariadb.service": ["worker.service"]}), servers.group.status
-    servers.objects = layout_of(changed.values())
-    servers.group.status.CopyFrom(status)
+    changed = editor.finish({"mariadb.service": ["worker.service"]})
+    servers.simulation.operate("Stop", group="db")
+    servers.simulation.apply(*changed.values(), prune=True)
+    servers.simulation.operate("Start", group="db")
     for _ in range(2):
         install(servers, is_upgrade=True)
         assert servers.objects.keys() == changed.keys()
@@ -417,12 +437,12 @@ def test_upgrade_keeps_later_changes_of_the_parts(servers: Servers) -> None:
 
 def test_upgrade_keeps_the_settings_of_the_group_and_restarts_nothing(servers: Servers) -> None:
     install_and_run_on(servers, "n2")
-    spec = servers.group.spec
-    spec.nodes[1].priority, spec.failover.mode = 200, spec.failover.Manual
-    spec.failover.stop_timeout.FromSeconds(5)
-    servers.group.metadata.labels["team"] = "shop"
-    servers.objects[CONFIG].replicated_directory.spec.first_copy = ""
-    servers.objects[CONFIG].replicated_directory.spec.write_mode = pb.ReplicatedDirectorySpec.WriteBack
+    with servers.simulation.editing(GROUP) as group:
+        group.spec.nodes[1].priority, group.spec.failover.mode = 200, pb.Failover.Manual
+        group.spec.failover.stop_timeout.FromSeconds(5)
+        group.metadata.labels["team"] = "shop"
+    with servers.simulation.editing(CONFIG) as config:
+        config.spec.first_copy, config.spec.write_mode = "", pb.ReplicatedDirectorySpec.WriteBack
     install(servers, is_upgrade=True)
     assert servers.objects[CONFIG].replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteBack
     spec = servers.group.spec
@@ -433,14 +453,14 @@ def test_upgrade_keeps_the_settings_of_the_group_and_restarts_nothing(servers: S
 
 def test_upgrade_starts_from_the_current_write_mode_and_can_change_it(servers: Servers) -> None:
     install_and_run_on(servers, "n2")
-    data = Ref("ReplicatedDirectory", "db", "db-data")
-    servers.objects[data].replicated_directory.spec.write_mode = pb.ReplicatedDirectorySpec.WriteBack
-    _, saved = virtual_time.run(
-        modules.select_nodes_and_saved_values(cast(Client, servers), "db", (), "", is_upgrade=True)
+    with servers.simulation.editing(DATA) as data:
+        data.spec.write_mode = pb.ReplicatedDirectorySpec.WriteBack
+    _, saved = servers.simulation.run(
+        modules.select_nodes_and_saved_values(servers.client, "db", (), "", is_upgrade=True)
     )
     assert saved["write-mode"] == "WriteBack"
     install(servers, {"write-mode": "WriteThrough"}, is_upgrade=True)
-    assert servers.objects[data].replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteThrough
+    assert servers.objects[DATA].replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteThrough
 
 
 def test_upgrade_that_adds_the_configuration_restarts_the_group_on_the_active(servers: Servers) -> None:
@@ -462,7 +482,7 @@ def test_upgrade_starts_the_group_only_after_a_removed_directory_is_writable(ser
 def test_added_config_file_starts_after_the_configuration_directory_while_that_exists(servers: Servers) -> None:
     install_and_run_on(servers, "n1", {"config": "local"})
     for name, path in (("inside", "/etc/mysql/own.cnf"), ("outside", "/etc/mysql-router.conf")):
-        servers.put(pb.ConfigFile(metadata=pb.Metadata(name=name, group="db"), spec=pb.ConfigFileSpec(path=path)))
+        servers.simulation.apply(manifest("ConfigFile", name, "db", path=path, content="x"))
 
     def dependencies() -> list[list[str]]:
         files = (servers.objects[Ref("ConfigFile", "db", name)].config_file for name in ("inside", "outside"))
@@ -490,39 +510,36 @@ def test_unusable_shared_disk_is_refused_before_any_node_is_prepared(
     servers: Servers, failing: tuple[str, str], code: str
 ) -> None:
     servers.failing, values = failing, {**VALUES, "data": "disk", "device": "/dev/sdb"}
-    cluster, module = cast(Client, servers), builtin_modules()["mariadb"]
+    cluster, module = servers.client, builtin_modules()["mariadb"]
     with pytest.raises(Refused, match=pattern(code)):
-        virtual_time.run(modules.plan_install(cluster, module, "db", ["n1", "n2"], values, is_provisional=True))
+        servers.simulation.run(modules.plan_install(cluster, module, "db", ["n1", "n2"], values, is_provisional=True))
 
 
 def plan_oracle(servers: Servers, module: Module, *, is_upgrade: bool = False) -> modules.InstallPlan:
     values = {parameter.name: parameter.default for parameter in module.parameters if not parameter.when}
     values |= {"address": "192.0.2.9/24", "data": "disk", "device": "/dev/sdb"}
-    cluster = cast(Client, servers)
-    return virtual_time.run(modules.plan_install(cluster, module, "db", ["n1", "n2"], values, is_upgrade=is_upgrade))
+    return servers.simulation.run(
+        modules.plan_install(servers.client, module, "db", ["n1", "n2"], values, is_upgrade=is_upgrade)
+    )
 
 
 def test_upgrade_that_replaces_the_service_stops_the_group_and_keeps_the_users_settings(servers: Servers) -> None:
     directory = ROOT / "tests/data/modules/oracle-3"
     files = {str(path.relative_to(directory)): path.read_text() for path in directory.rglob("*.*")}
-    cluster = cast(Client, servers)
-    virtual_time.run(
-        modules.execute_install(cluster, plan_oracle(servers, parse_module(files, "", find_shared_part)), 60)
-    )
-    servers.objects |= {ref_of(obj): obj for obj in load([("own", ADDITIONS)]).objects}
-    servers.objects[Ref("Database", "db", "db-server")].database.spec.after.append("db-ip-backup")
-    servers.group.status.assignment.node = "n2"
+    execute(servers, plan_oracle(servers, parse_module(files, "", find_shared_part)))
+    servers.simulation.apply(*load([("own", ADDITIONS)]).objects)
+    with servers.simulation.editing(Ref("Database", "db", "db-server")) as database:
+        database.spec.after.append("db-ip-backup")
+    servers.simulation.operate("Switchover", group="db", node="n2")
     servers.history.clear()
-    upgrade = plan_oracle(servers, builtin_modules()["oracle"], is_upgrade=True)
-    virtual_time.run(modules.execute_install(cluster, upgrade, 60))
+    execute(servers, plan_oracle(servers, builtin_modules()["oracle"], is_upgrade=True))
     assert servers.history == ["Stop", "apply", "Start n2"]
     assert Ref("Database", "db", "db-server") not in servers.objects
     assert "db-ip-backup" in servers.objects[Ref("OcfResource", "db", "db-server")].ocf_resource.spec.after
 
 
 def test_module_with_a_kind_that_some_member_lacks_is_refused(servers: Servers) -> None:
-    cluster = pb.Cluster(status=pb.ClusterStatus(level=MIGRATION_LEVEL - 1))
-    servers.objects[Ref("Cluster", "", "demo")] = pb.Object(cluster=cluster)
+    servers.simulation.set_level(MIGRATION_LEVEL - 1)
     with pytest.raises(Refused, match=pattern("cluster_level.unsupported", level=MIGRATION_LEVEL)):
         plan_oracle(servers, builtin_modules()["oracle"])
 
