@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -28,7 +29,7 @@ class Agents(SimulatedNodes):
         super().__init__(machine, engine, [*names, WITNESS])
         self.run_program: Callable[[str, Sequence[str]], pb.RunResult | None] = lambda node, command: None
         """Returns the result of a command on a node, or None for the usual result."""
-        self.run_step: Callable[[str, StepCall[Any]], object] = lambda node, call: None
+        self.run_step: Callable[[str, StepCall[Any]], Awaitable[object]] = lambda node, call: asyncio.sleep(0)
         """Returns the reply to a step of hasys on a node, or None for the usual reply."""
         self.lagging: set[str] = set()
         """The nodes whose replicas of directories do not get in sync."""
@@ -42,6 +43,12 @@ class Agents(SimulatedNodes):
     def resume(self) -> None:
         self._hangs = lambda group: False
         self._changed.set()
+
+    def boot(self, node: str) -> None:
+        """Switch on a server that has stayed off."""
+        self.leases.alive.add(node)
+        self._changed.set()
+        self.on_lease_change()
 
     def end_starts(self, resource: str, *nodes: str, state: str, message: str = "") -> None:
         """Make a resource reach ``state`` on these nodes, in place of Running."""
@@ -67,11 +74,14 @@ class Agents(SimulatedNodes):
             super()._reconcile(name)
 
     def _promote(self, group: pb.Group, obj: pb.Object, node: str, epoch: int) -> None:
-        if (ref_of(obj).name, node) not in self._starts:
+        name = ref_of(obj).name
+        if not group.status.copies.get(name, pb.Copies(line=1)).line:  # A forced failover has given up the timeline.
+            self.servers[node].restore = ""
+        if (name, node) not in self._starts:
             super()._promote(group, obj, node, epoch)
 
     async def _execute(self, name: str, spec: pb.OperationSpec) -> None:
-        if (call := parse_command(spec.command)) and (reply := self.run_step(spec.node, call)) is not None:
+        if (call := parse_command(spec.command)) and (reply := await self.run_step(spec.node, call)) is not None:
             self._report(name, exited(output=call.step.reply.write(reply)))
         elif (result := self.run_program(spec.node, spec.command)) is not None:
             self._report(name, result)

@@ -56,7 +56,7 @@ class Simulation:
         assert isinstance(cluster.nodes, Agents)
         self.agents, self.engine, self.machine = cluster.nodes, cluster.engine, cluster.machine
         self.client, self.admin = Connection(cluster), Connection(cluster)
-        self.sleep, self.loop = cluster.sleep, cluster.loop
+        self.sleep, self.loop, self.methods = cluster.sleep, cluster.loop, cluster.methods
         self._cluster = cluster
 
     def run(self, work: Awaitable[_T]) -> _T:
@@ -91,7 +91,7 @@ class Simulation:
             return respond(request)
 
         path, messages = f"/hasys.v1.Nodes/{method}", (f"{method}Request", f"{method}Response")
-        self._cluster.methods[path] = RpcMethod(path, *(getattr(api, name) for name in messages), serve)
+        self.methods[path] = RpcMethod(path, *(getattr(api, name) for name in messages), serve)
 
     def group(self, name: str) -> pb.Group:
         """Return a copy of a stored group."""

@@ -8,20 +8,20 @@ from typing import Any
 
 from hasys.api.client import Client
 from hasys.model.errors import HasysError
-from tests.support.cli.simulated_cluster import Process
+from tests.support.cli.simulated_cluster import Process, SimulatedCluster
 
 
 class Connection(Process):
-    """A client that calls the ``methods`` of a simulated cluster or of a store."""
+    """A client that calls the services of a simulated cluster."""
 
     inventory = Client.inventory
 
-    def __init__(self, server: Any) -> None:
-        super().__init__(server, lambda _: None)
+    def __init__(self, cluster: SimulatedCluster) -> None:
+        super().__init__(cluster, lambda _: None)
         self.error: HasysError | None = None
         """While this is set, it is raised in place of each request."""
         self.after_call: Callable[[Any], object] = lambda request: None
-        """Receives each request that was served. It loses the response by raising an error."""
+        """Receives each request when its first response arrives, and loses that response by raising an error."""
 
     async def call(self, path: str, request: Any, *arguments: Any, **options: Any) -> Any:
         if self.error is not None:
@@ -30,9 +30,13 @@ class Connection(Process):
         self.after_call(request)
         return response
 
-    async def follow(self, *arguments: Any, **options: Any) -> AsyncGenerator[Any, None]:
+    async def follow(self, path: str, request: Any, *arguments: Any, **options: Any) -> AsyncGenerator[Any, None]:
         if self.error is not None:
             raise self.error
-        async with aclosing(super().follow(*arguments, **options)) as responses:
+        sent, is_first = request(), True
+        async with aclosing(super().follow(path, lambda: sent, *arguments, **options)) as responses:
             async for response in responses:
+                if is_first:
+                    self.after_call(sent)
+                is_first = False
                 yield response

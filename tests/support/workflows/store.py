@@ -1,49 +1,43 @@
-"""The real API services on a store without controllers or agents. Only the test changes its objects."""
+"""The simulated cluster without its controllers and agents. Only the test changes its objects."""
 
 from __future__ import annotations
 
+from typing import Any
+
+import pytest
+
 from hasys.api.schema.kinds import Ref, copy_object, unwrap
-from hasys.api.server.call_context import CommandWriter, committed_version_or_raise, service_methods
-from hasys.api.server.resources_service import ResourcesService
-from hasys.api.server.stream_limits import StreamLimiter
-from hasys.store.commit_and_node_metrics_cache import StoreMetrics
-from hasys.store.node_watches import NodeWatches
-from hasys.store.state_machine import ClusterStateMachine
-from hasys.store.watch import WatchHub
+from hasys.api.server.call_context import committed_version_or_raise
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
-from tests.support.api.cluster import seed
-from tests.support.memory_engine import MemoryEngine
-from tests.support.store.controller_harness import MEMBERS
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.workflows.connection import Connection
 
 
-class Store:
-    """The store of the servers n1 and n2 and the witness w. It has no timers, and works on any event loop."""
+class Store(SimulatedCluster):
+    """The real API services on a store. It is created on the test's event loop, and has no timers."""
 
     def __init__(self) -> None:
-        self.machine = machine = ClusterStateMachine()
-        self.engine = MemoryEngine(machine)
-        seed(self.engine, machine, MEMBERS)
-        writer, metrics = CommandWriter(self.engine, "n1"), StoreMetrics(lambda: 0.0)
-        self.resources = ResourcesService(
-            machine, WatchHub(machine), NodeWatches(machine), writer, StreamLimiter(), metrics
-        )
-        self.methods = {method.path: method for method in service_methods(self.resources, "Resources")}
+        super().__init__(pytest.MonkeyPatch())
+        for task in self._tasks:
+            task.cancel()
         self.client = Connection(self)
+
+    def service(self, name: str) -> Any:
+        """Return the object that implements a service."""
+        return self.methods[f"/hasys.v1.{name}/Get"].serve.__self__
 
     def set_status(self, ref: Ref, **fields: object) -> None:
         """Replace the status of an object, as the leader does."""
         obj = copy_object(self.machine.get(ref))
         status = unwrap(obj).status
         status.CopyFrom(type(status)(**fields))
-        self._write(store_pb2.Mutation(put_status=obj))
+        self._commit(store_pb2.Command(mutations=[{"put_status": obj}]))
 
     def record(self, *events: pb.Event) -> None:
-        """Commit the events one after another. The store gives them their names."""
+        """Commit the events one after another, each at its own time. The store gives them their names."""
         for event in events:
-            self._write(store_pb2.Mutation(record=event))
+            self._commit(store_pb2.Command(time=event.time, mutations=[{"record": event}]))
 
-    def _write(self, mutation: store_pb2.Mutation) -> None:
-        command = store_pb2.Command(mutations=[mutation])
+    def _commit(self, command: store_pb2.Command) -> None:
         committed_version_or_raise(self.engine.apply_now(command.SerializeToString()).response)
