@@ -2,71 +2,90 @@
 
 from __future__ import annotations
 
-from unittest.mock import AsyncMock
+import asyncio
 
 import pytest
 
+from hasys.api.schema.kinds import Ref
 from hasys.model.errors import Refused, TimedOut
-from hasys.v1 import api_pb2 as api
-from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.membership import members
 from tests.support.messages import pattern
+from tests.support.workflows.cluster import Simulation, group_manifest, manifest
 
-pytestmark = pytest.mark.anyio
-RUNNING_ON_N1 = api.GroupView(name="db", active="n1", phase="Running")
-
-
-class ScriptedCluster:
-    """A client whose status shows one view of a group after another. The last view stays."""
-
-    def __init__(self, *views: api.GroupView, state: str = "Ready") -> None:
-        self.views, self.node = list(views), api.NodeView(name="n1", state=state)
-
-    async def status(self) -> api.StatusResponse:
-        group = self.views.pop(0) if len(self.views) > 1 else self.views[0]
-        return api.StatusResponse(nodes=[self.node], groups=[group])
+SERVER = manifest("SystemdUnit", "server", "db", unit="mariadb.service")
+NOT_STARTED = pattern("member_workflow.not_started_elsewhere", group="db", node="n1")
 
 
 @pytest.fixture(autouse=True)
-def successful_drain(instant_waits, monkeypatch) -> None:
-    operation = pb.Operation(status=pb.OperationStatus(state="Succeeded"))
-    monkeypatch.setattr("hasys.workflows.operations.run_operation", AsyncMock(return_value=operation))
+def short_drain_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(members, "DRAIN_TIMEOUT_SECONDS", 20.0)
 
 
-def view(phase: str, **fields) -> api.GroupView:
-    return api.GroupView(name="db", phase=phase, **fields)
+def drain(simulation: Simulation, reason: str = "replace") -> None:
+    simulation.run(members.drain_node(simulation.client, "n1", reason))
 
 
-@pytest.mark.parametrize("last", [view("Running", active="n2"), view("Degraded"), view("Stopped", stopped=True)])
-async def test_drain_waits_until_the_group_has_started_elsewhere(last) -> None:
-    cluster = ScriptedCluster(RUNNING_ON_N1, view("Starting"), view("FailingOver"), view("Starting"), last)
-    await members.drain_node(cluster, "n1", "replace")
-    assert cluster.views == [last]
+def placement(simulation: Simulation) -> tuple[str, str]:
+    status = simulation.group("db").status
+    return status.phase, status.assignment.node
+
+
+@pytest.mark.parametrize("last", ["Running", "Degraded", "Stopped"])
+def test_drain_waits_until_the_group_has_started_elsewhere(simulation: Simulation, last: str) -> None:
+    """The group starts on n2, which is then lost, and again on n3."""
+    simulation.apply(group_manifest("db", "n1", "n2", "n3"), SERVER)
+    simulation.agents.end_starts("server", "n2", "n3", state="Starting")
+    draining = simulation.loop.create_task(members.drain_node(simulation.client, "n1", "replace"))
+    simulation.sleep(2)
+    assert placement(simulation) == ("Starting", "n2")
+    simulation.agents.cut_power("n2", boots=False)
+    simulation.sleep(5)
+    assert (placement(simulation), draining.done()) == (("FailingOver", "n3"), False)
+    if last == "Stopped":
+        simulation.operate("Stop", group="db")
+    else:
+        with simulation.agents.editing(Ref("SystemdUnit", "db", "server")) as status:
+            status.degraded = last == "Degraded"
+        simulation.agents.end_starts("server", "n3", state="Running")
+    simulation.run(asyncio.wait_for(draining, 2))
+    assert placement(simulation)[0] == last
 
 
 @pytest.mark.parametrize(("phase", "error"), [("Failed", Refused), ("Starting", TimedOut), ("Blocked", TimedOut)])
-async def test_drain_fails_if_the_group_starts_nowhere_else(phase, error) -> None:
-    cluster = ScriptedCluster(RUNNING_ON_N1, view(phase, reason="no such unit"))
-    with pytest.raises(error, match=pattern("member_workflow.not_started_elsewhere", group="db", node="n1")):
-        await members.drain_node(cluster, "n1", "replace")
+def test_drain_fails_if_the_group_starts_nowhere_else(simulation: Simulation, phase: str, error: type) -> None:
+    simulation.apply(group_manifest("db"), SERVER)
+    simulation.agents.end_starts("server", "n2", state="Failed" if phase == "Failed" else "Starting")
+    if phase == "Blocked":
+        simulation.loop.call_later(2, lambda: simulation.agents.cut_power("n2", boots=False))
+    with pytest.raises(error, match=NOT_STARTED):
+        drain(simulation)
+    assert placement(simulation)[0] == phase
 
 
-async def test_drain_does_not_wait_for_a_group_that_was_not_running() -> None:
-    cluster = ScriptedCluster(view("Failed", active="n1"), view("Starting"), view("Failed"))
-    await members.drain_node(cluster, "n1", "leave")
-    assert len(cluster.views) == 2
+def test_drain_does_not_wait_for_a_group_that_was_not_running(simulation: Simulation) -> None:
+    simulation.agents.end_starts("server", "n1", state="Failed")
+    simulation.agents.end_starts("server", "n2", state="Starting")
+    simulation.apply(group_manifest("db", failover={"mode": "Manual"}), SERVER)
+    assert placement(simulation) == ("Failed", "n1")
+    drain(simulation, "leave")
+    assert placement(simulation) == ("Starting", "n2")
 
 
 @pytest.mark.parametrize(("phase", "error"), [("Failed", Refused), ("Starting", TimedOut)])
-async def test_repeated_drain_still_fails_while_the_group_runs_nowhere(phase, error) -> None:
-    cluster = ScriptedCluster(view(phase, nodes={"n1": "Drained", "n2": "Standby"}), state="Drained")
-    with pytest.raises(error, match=pattern("member_workflow.not_started_elsewhere", group="db", node="n1")):
-        await members.drain_node(cluster, "n1", "replace")
+def test_repeated_drain_still_fails_while_the_group_runs_nowhere(
+    simulation: Simulation, phase: str, error: type
+) -> None:
+    simulation.apply(group_manifest("db"), SERVER)
+    simulation.agents.end_starts("server", "n2", state=phase)
+    simulation.operate("Drain", node="n1")
+    assert placement(simulation)[0] == phase
+    with pytest.raises(error, match=NOT_STARTED):
+        drain(simulation)
 
 
-async def test_repeated_drain_ignores_a_failed_group_of_other_nodes() -> None:
-    cluster = ScriptedCluster(
-        view("Failed", nodes={"n2": "Standby"}), view("Starting"), view("Failed"), state="Drained"
-    )
-    await members.drain_node(cluster, "n1", "replace")
-    assert len(cluster.views) == 2
+def test_repeated_drain_ignores_a_failed_group_of_other_nodes(simulation: Simulation) -> None:
+    simulation.agents.end_starts("server", "n2", state="Failed")
+    simulation.apply(group_manifest("db", "n2"), SERVER)
+    simulation.operate("Drain", node="n1")
+    drain(simulation)
+    assert placement(simulation)[0] == "Failed"
