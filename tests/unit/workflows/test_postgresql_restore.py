@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.node_steps.base import StepCall
 from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.errors import Refused
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.postgresql import restore as postgresql_restore
-from hasys.workflows.postgresql.lookup import Database
+from hasys.workflows.operations import run_operation_or_raise
+from hasys.workflows.postgresql.lookup import Database, find_database
 from hasys.workflows.postgresql.restore import Restore, choose_node
 from hasys.workflows.timed_stops import STOP_SECONDS
 from tests.support.messages import has_message, pattern
+from tests.support.workflows.cluster import Simulation, group_manifest, manifest
 
 COMPLETE = RecoveryResult("full", "1", 3, "0/3000060")
 
@@ -59,59 +62,54 @@ def test_a_restore_needs_a_repository_and_upgraded_members(unfit: Database) -> N
         choose_node(unfit, {"n2"}, "", accept_loss=False)
 
 
-class FakeCluster:
-    """A cluster whose group runs on n2, and on which a restore to the end of the WAL is prepared."""
+class Servers:
+    """The nodes of a group that runs on n2, on which a restore to the end of the WAL is prepared."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.group = database().group
-        self.record = self.group.status.copies["pg"]
-        self.record.line = self.record.epoch = 3
-        self.group.status.assignment.node = "n2"
+    def __init__(self, simulation: Simulation) -> None:
+        self.simulation = simulation
         self.steps: list[str] = []
+        """The steps that the nodes have run, and the changes that the restore has requested."""
         self.incomplete_from = ""
         """The first step that finds commits missing."""
         self.starts_during_commit = False
         """Whether another administrator starts the group while the node commits the restore."""
-        self.stop_seconds = 0
-        self._is_committed = False
-        for name in ("find_database", "call_step"):
-            monkeypatch.setattr(postgresql_restore, name, getattr(self, name))
+        backup = {"stanza": "db", "repository": "/backup"}
+        resource = manifest("PostgreSQL", "pg", "db", cluster="15/main", backup=backup)
+        simulation.apply(group_manifest("db", "n2", "n3", "n1"), resource)
+        assert (self.record.primary, self.record.partner) == ("n2", "n3")
+        simulation.agents.run_step, simulation.client.after_call = self._run_step, self._record_request
 
-    async def install(self, node: str, prepared: RecoveryResult = COMPLETE) -> RecoveryResult:
-        restore = Restore(await self.find_database(), node, RecoveryTarget())
-        return await restore.install(cast(Any, self), prepared)
+    @property
+    def record(self) -> pb.Copies:
+        return self.simulation.group("db").status.copies["pg"]
 
-    async def list(self, kind: str) -> api.ListResponse:
-        return api.ListResponse()
+    def install(self, node: str, prepared: RecoveryResult = COMPLETE) -> RecoveryResult:
+        client, run = self.simulation.client, self.simulation.run
+        return run(Restore(run(find_database(client, "db")), node, RecoveryTarget()).install(client, prepared))
 
-    async def find_database(self, *_: object) -> Database:
-        return replace(database(), group=pb.Group.FromString(self.group.SerializeToString()))
+    def _record_request(self, request: object) -> None:
+        if isinstance(request, api.CreateOperationRequest) and not request.spec.command:
+            self.steps.append(pb.OperationSpec.Type.Name(request.spec.type))
+        elif isinstance(request, api.ApplyRequest):
+            stored = self.simulation.objects("db")[Ref("PostgreSQL", "db", "pg")]
+            self.steps.append(f"readOnly={stored.postgresql.spec.backup.read_only}")
 
-    async def call_step(self, _: object, node: str, call: Any) -> RecoveryResult:
+    async def _run_step(self, node: str, call: StepCall[Any]) -> RecoveryResult | None:
         self.steps.append(action := call.command[5])
+        if action == "restore-cancel":
+            return None
         if action == "restore-commit" and self.starts_during_commit:
-            self._start("n2")
+            await run_operation_or_raise(self.simulation.admin, pb.OperationSpec(type="Start", group="db"), 10)
         else:
-            self._is_committed = action == "restore-commit"
+            self.simulation.agents.servers[node].restore = action
         return replace(COMPLETE, is_complete=self.incomplete_from not in self.steps)
 
-    async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
-        self.steps.append(pb.OperationSpec.Type.Name(spec.type))
-        if spec.type == pb.OperationSpec.Stop:
-            self.stop_seconds = spec.lasts.seconds
-            self.group.status.assignment.node = ""
-        elif spec.force or not self.group.status.assignment.node:
-            self._start(spec.node or "n2")
-        return pb.Operation(status=pb.OperationStatus(state="Succeeded"))
 
-    def _start(self, node: str) -> None:
-        record = self.record
-        record.given_up = record.line if self._is_committed else record.given_up
-        record.primary, record.line, record.epoch = node, record.line + 1, record.epoch + 1
-        self.group.status.assignment.node = node
+@pytest.fixture
+def cluster(simulation: Simulation) -> Servers:
+    return Servers(simulation)
 
 
-@pytest.mark.anyio
 @pytest.mark.parametrize(
     ("incomplete_from", "steps"),
     [
@@ -119,51 +117,41 @@ class FakeCluster:
         ("restore-commit", ["restore-prepare", "Stop", "restore-commit", "restore-cancel", "Start"]),
     ],
 )
-async def test_a_restore_that_became_incomplete_after_its_confirmation_is_not_installed(
-    monkeypatch: pytest.MonkeyPatch, incomplete_from: str, steps: list[str]
+def test_a_restore_that_became_incomplete_after_its_confirmation_is_not_installed(
+    cluster: Servers, incomplete_from: str, steps: list[str]
 ) -> None:
-    cluster = FakeCluster(monkeypatch)
     cluster.incomplete_from = incomplete_from
     with pytest.raises(Refused, match=pattern("postgresql_restore.became_incomplete")):
-        await cluster.install("n3")
+        cluster.install("n3")
     assert (cluster.steps, cluster.record.primary, cluster.record.given_up) == (steps, "n2", 0)
 
 
-@pytest.mark.anyio
-async def test_an_incomplete_restore_is_installed_once_it_is_confirmed(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = FakeCluster(monkeypatch)
+def test_an_incomplete_restore_is_installed_once_it_is_confirmed(cluster: Servers) -> None:
+    """The leader lets a node without all commits take over only if no node with them is available."""
+    for node in ("n2", "n3"):
+        cluster.simulation.agents.cut_power(node, boots=False)
+    cluster.simulation.sleep(5)
     cluster.incomplete_from = "restore-prepare"
-    assert not (await cluster.install("n1", replace(COMPLETE, is_complete=False))).is_complete
+    assert not (cluster.install("n1", replace(COMPLETE, is_complete=False))).is_complete
     assert (cluster.steps[-1], cluster.record.primary) == ("Failover", "n1")
 
 
-@pytest.mark.anyio
 @pytest.mark.parametrize("node", ["n1", "n2"])
-async def test_a_start_by_another_administrator_is_neither_a_restore_nor_overruled(
-    monkeypatch: pytest.MonkeyPatch, node: str
-) -> None:
-    cluster = FakeCluster(monkeypatch)
+def test_a_start_by_another_administrator_is_neither_a_restore_nor_overruled(cluster: Servers, node: str) -> None:
     cluster.starts_during_commit = True
     with pytest.raises(Refused, match=pattern("postgresql_restore.group_started")):
-        await cluster.install(node)
+        cluster.install(node)
     assert (cluster.record.primary, cluster.record.given_up) == ("n2", 0)
 
 
-@pytest.mark.anyio
-async def test_a_copy_becomes_read_only_before_its_group_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    class Cluster(FakeCluster):
-        async def apply(self, objects: list[pb.Object]) -> None:
-            self.steps.append(f"readOnly={objects[0].postgresql.spec.backup.read_only}")
-
-    cluster = Cluster(monkeypatch)
-    await cluster.install("n2", replace(COMPLETE, is_copy=True))
+def test_a_copy_becomes_read_only_before_its_group_stops(cluster: Servers) -> None:
+    cluster.install("n2", replace(COMPLETE, is_copy=True))
     assert cluster.steps == ["restore-prepare", "readOnly=True", "Stop", "restore-commit", "Start"]
 
 
-@pytest.mark.anyio
-async def test_the_stop_has_a_time_limit_so_that_it_ends_if_the_command_is_killed(
-    monkeypatch: pytest.MonkeyPatch,
+def test_the_stop_has_a_time_limit_so_that_it_ends_if_the_command_is_killed(
+    cluster: Servers,
 ) -> None:
-    cluster = FakeCluster(monkeypatch)
-    await cluster.install("n2")
-    assert cluster.stop_seconds == STOP_SECONDS
+    cluster.install("n2")
+    (stop,) = (item for item in cluster.simulation.operations() if item.spec.type == pb.OperationSpec.Stop)
+    assert stop.spec.until.seconds - stop.metadata.created.seconds == STOP_SECONDS
