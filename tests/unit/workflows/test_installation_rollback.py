@@ -2,37 +2,41 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any
-
 import pytest
 
-from hasys.api.schema.kinds import wrap
+from hasys.api.schema.kinds import Ref
 from hasys.model.service_protection import Handback
-from hasys.v1 import api_pb2 as api
-from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.rollback import Undo, _with_current_holder
-from tests.support.stored_data import reported_directory
+from tests.support.workflows.cluster import Simulation, group_manifest, manifest
+
+FILES = Ref("ReplicatedDirectory", "web", "files")
 
 
-@pytest.mark.anyio
 @pytest.mark.parametrize(
-    ("reports", "reachable", "holder"),
+    ("n1_replica", "reachable", "holder"),
     [
-        pytest.param({"n1": "a", "n2": "b"}, "n1 n2", "n1", id="in sync"),
-        pytest.param({"n1": "rebooted", "n2": "b"}, "n1 n2", "n2", id="rebooted"),
-        pytest.param({"n1": "rebooted", "n2": "b"}, "n1", "n1", id="rebooted and alone"),
-        pytest.param(None, "n1", "n1", id="directory already deleted"),
+        pytest.param("in sync", "n1 n2", "n1", id="in sync"),
+        pytest.param("rebooted", "n1 n2", "n2", id="rebooted"),
+        pytest.param("rebooted", "n1", "n1", id="rebooted and alone"),
+        pytest.param("deleted", "n1", "n1", id="directory already deleted"),
     ],
 )
-async def test_holder_after_a_failover_to_n2(reports: dict[str, str] | None, reachable: str, holder: str) -> None:
-    async def status() -> api.StatusResponse:
-        return api.StatusResponse(nodes=[{"name": name, "state": "Ready"} for name in reachable.split()])
-
-    async def list_objects(*_: str) -> api.ListResponse:
-        return api.ListResponse(objects=[wrap(reported_directory("web", **reports))] if reports else [])
-
-    cluster: Any = SimpleNamespace(status=status, list=list_objects)
-    group = pb.Group(status={"directories": {"members": {"n1": "a", "n2": "b"}, "writer": "n2"}})
-    undo = Undo(Handback("web", "n1", ("n1", "n2"), directories=("/srv",)), {"n1": ()}, (), has_managed_data=False)
-    assert (await _with_current_holder(cluster, undo, group)).handback.holder == holder
+def test_holder_after_a_failover_to_n2(simulation: Simulation, n1_replica: str, reachable: str, holder: str) -> None:
+    simulation.apply(group_manifest("web"), manifest(FILES.kind, FILES.name, "web", path="/srv/data"))
+    simulation.operate("Switchover", group="web", node="n2")
+    simulation.operate("Stop", group="web")
+    group = simulation.group("web")
+    assert (group.status.directories.writer, set(group.status.directories.members)) == ("n2", {"n1", "n2"})
+    if n1_replica == "deleted":
+        simulation.run(simulation.admin.delete(FILES))
+        simulation.sleep(2)
+        assert FILES not in simulation.objects("web")
+    simulation.agents.hang()
+    if n1_replica == "rebooted":
+        with simulation.agents.editing(FILES) as status:
+            status.copies["n1"].directory.life = "b2.1"
+    if "n2" not in reachable:
+        simulation.agents.cut_power("n2", boots=False)
+    simulation.sleep(5)
+    undo = Undo(Handback("web", "n1", ("n1", "n2"), directories=("/srv/data",)), {"n1": ()}, (), has_managed_data=False)
+    assert simulation.run(_with_current_holder(simulation.client, undo, group)).handback.holder == holder

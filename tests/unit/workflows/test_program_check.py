@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import pytest
 
@@ -12,20 +11,23 @@ from hasys.resources.application.process import DEFAULT_PATH
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.program_check import SEARCH_PATH, find_missing_programs
-
-pytestmark = pytest.mark.anyio
+from tests.support.workflows.cluster import Simulation
 
 PROGRAMS = {"n1": ("/usr/sbin/nginx", "/opt/app/run"), "n2": ("/opt/app/run",)}
 
 
-class Nodes:
-    """A cluster in which n3 is unreachable."""
+@pytest.fixture
+def cluster(simulation: Simulation) -> Simulation:
+    """Return a cluster in which n3 is unreachable."""
 
-    async def status(self) -> api_pb2.StatusResponse:
-        return api_pb2.StatusResponse(nodes=[api_pb2.NodeView(name=name, state="Ready") for name in PROGRAMS])
+    def list_paths(request: api_pb2.InventoryRequest) -> api_pb2.InventoryResponse:
+        facts = (api_pb2.PathFacts(path=path, executable=path in PROGRAMS[request.node]) for path in request.paths)
+        return api_pb2.InventoryResponse(paths=facts)
 
-    async def inventory(self, node: str, paths: Sequence[str]) -> api_pb2.InventoryResponse:
-        return api_pb2.InventoryResponse(paths=[api_pb2.PathFacts(executable=path in PROGRAMS[node]) for path in paths])
+    simulation.serve_nodes("Inventory", list_paths)
+    simulation.agents.cut_power("n3", boots=False)
+    simulation.sleep(5)
+    return simulation
 
 
 def _group(run: str) -> list[pb.Object]:
@@ -38,19 +40,18 @@ def _group(run: str) -> list[pb.Object]:
     return load([("text", text)]).objects
 
 
-async def _nodes_lacking(run: str, base: Sequence[pb.Object] = ()) -> list[str]:
-    cluster: Any = Nodes()
-    return [line.split()[0] for line in await find_missing_programs(cluster, _group(run), base)]
+def _nodes_lacking(cluster: Simulation, run: str, base: Sequence[pb.Object] = ()) -> list[str]:
+    return [line.split()[0] for line in cluster.run(find_missing_programs(cluster.client, _group(run), base))]
 
 
-async def test_program_is_searched_as_the_node_would_start_it() -> None:
+def test_program_is_searched_as_the_node_would_start_it(cluster: Simulation) -> None:
     assert SEARCH_PATH == DEFAULT_PATH
-    assert await _nodes_lacking("{command: [ngnix]}") == ["n1", "n2"]
-    assert await _nodes_lacking("{command: [nginx]}") == ["n2"]
-    assert await _nodes_lacking("{command: [./run], workingDirectory: /opt/app}") == []
-    assert await _nodes_lacking("{command: [run], env: {PATH: /opt/app}}") == []
+    assert _nodes_lacking(cluster, "{command: [ngnix]}") == ["n1", "n2"]
+    assert _nodes_lacking(cluster, "{command: [nginx]}") == ["n2"]
+    assert _nodes_lacking(cluster, "{command: [./run], workingDirectory: /opt/app}") == []
+    assert _nodes_lacking(cluster, "{command: [run], env: {PATH: /opt/app}}") == []
 
 
-async def test_program_among_the_data_or_in_the_base_is_not_checked() -> None:
-    assert await _nodes_lacking("{command: [/srv/data/run]}") == []
-    assert await _nodes_lacking("{command: [nginx, -v]}", _group("{command: [nginx]}")) == []
+def test_program_among_the_data_or_in_the_base_is_not_checked(cluster: Simulation) -> None:
+    assert _nodes_lacking(cluster, "{command: [/srv/data/run]}") == []
+    assert _nodes_lacking(cluster, "{command: [nginx, -v]}", _group("{command: [nginx]}")) == []
