@@ -2,54 +2,72 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from types import SimpleNamespace
-from typing import Any
-
 import pytest
 
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.adoption_records import progress_of
+from hasys.api.schema.kinds import ref_of
+from hasys.api.server.adoptions_service import AdoptionsService
+from hasys.api.server.call_context import CommandWriter, service_methods
 from hasys.features.migration import workflow as adoption
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-
-pytestmark = pytest.mark.anyio
-
-
-def group(name: str, phase: str = "", attempt: int = 0) -> pb.Object:
-    record = pb.Adoption(id="a1", phase=phase, attempt=attempt) if phase else None
-    return pb.Object(group=pb.Group(metadata=pb.Metadata(name=name), status=pb.GroupStatus(adoption=record)))
+from tests.support.workflows.cluster import Simulation, group_manifest, manifest, simulation, web_manifests  # noqa: F401
 
 
-class FakeClient:
-    def __init__(self, *objects: pb.Object) -> None:
-        self.objects, self.deleted = objects, list[str]()
-
-    async def list(self, kind: str, **_: object) -> Any:
-        return SimpleNamespace(objects=[obj for obj in self.objects if obj.HasField(kind.lower())])
-
-    async def delete(self, ref: Ref) -> None:
-        self.deleted.append(ref.name)
-
-    async def watch(self, kinds: object) -> AsyncIterator[Any]:
-        for obj in self.objects:
-            yield SimpleNamespace(changes=[SimpleNamespace(object=obj)])
-
-
-async def test_record_from_before_the_reversal_is_not_taken_for_its_end() -> None:
-    client: Any = FakeClient(group("web", "Adopted"), group("web", "Starting", 1), group("web", "Reverted", 1))
-    final = await adoption.wait_until_final(client, pb.Adoption(id="a1", attempt=1), 10, lambda _: None)
-    assert final.phase == "Reverted"
+@pytest.fixture
+def cluster(simulation: Simulation) -> Simulation:  # noqa: F811
+    """Return a cluster that has adopted the group ``web`` together with the fence agent of n1."""
+    resources = simulation.methods["/hasys.v1.Resources/Apply"].serve.__self__
+    service = AdoptionsService(simulation.machine, CommandWriter(simulation.engine, "w"), resources)
+    simulation.methods.update((method.path, method) for method in service_methods(service, "Adoptions"))
+    request = api.BeginAdoptionRequest(
+        objects=[*web_manifests(), manifest("Fencing", "n1", agent="fence_ipmilan")],
+        adoption=pb.Adoption(product="pacemaker", id="a1", nodes=["n1", "n2"], holders={"web": "n1"}),
+    )
+    simulation.run(simulation.admin.call("/hasys.v1.Adoptions/Begin", request, api.ApplyResponse, 5))
+    assert complete_steps(simulation) == "Adopted"
+    return simulation
 
 
-@pytest.mark.parametrize(("others", "deleted"), [((), ["n1", "web"]), ((group("db"),), ["web"])])
-async def test_fencing_stays_while_other_groups_rely_on_it(
-    others: tuple[pb.Object, ...], deleted: list[str], monkeypatch: pytest.MonkeyPatch
+def complete_steps(cluster: Simulation) -> str:
+    """Report each step of the nodes as done, and return the phase in which the handover ends."""
+    for _ in range(10):
+        cluster.sleep(1)
+        progress = progress_of(cluster.group("web").status.adoption)
+        for node in progress.pending_nodes():
+            request = api.ReportAdoptionRequest(
+                node=node, id="a1", attempt=progress.attempt, step=progress.next_step(node)
+            )
+            cluster.run(cluster.admin.call("/hasys.v1.Adoptions/Report", request, api.ReportAdoptionResponse, 5))
+    return cluster.group("web").status.adoption.phase
+
+
+def revert(cluster: Simulation) -> None:
+    cluster.run(adoption.begin_reversal(cluster.admin, "a1", dry_run=False))
+    assert complete_steps(cluster) == "Reverted"
+
+
+def test_record_from_before_the_reversal_is_not_taken_for_its_end(cluster: Simulation) -> None:
+    """The watch begins before the reversal is stored, like one on a server that lags behind the leader."""
+    known = cluster.run(adoption.begin_reversal(cluster.client, "a1", dry_run=True))
+    wait = cluster.loop.create_task(adoption.wait_until_final(cluster.client, known, 60, lambda _: None))
+    cluster.sleep(1)
+    revert(cluster)
+    assert wait.result().phase == "Reverted"
+
+
+@pytest.mark.parametrize(
+    ("others", "deleted"), [((), {"Fencing/n1", "Group/web"}), ((group_manifest("db"),), {"Group/web"})]
+)
+def test_fencing_stays_while_other_groups_rely_on_it(
+    cluster: Simulation, others: tuple[pb.Object, ...], deleted: set[str]
 ) -> None:
-    async def return_at_once(*_: object) -> None:
-        return
+    def stored() -> set[str]:
+        return {str(ref_of(obj)) for kind in ("Fencing", "Group") for obj in cluster.machine.list(kind)}
 
-    monkeypatch.setattr(adoption, "wait_until_gone", return_at_once)
-    fencing = pb.Object(fencing=pb.Fencing(metadata=pb.Metadata(name="n1")))
-    client: Any = FakeClient(group("web", "Reverted"), fencing, *others)
-    await adoption.delete_reverted_objects(client, "a1", 10)
-    assert client.deleted == deleted
+    revert(cluster)
+    for other in others:
+        cluster.apply(other)
+    before = stored()
+    cluster.run(adoption.delete_reverted_objects(cluster.client, "a1", 10))
+    assert before - stored() == deleted
