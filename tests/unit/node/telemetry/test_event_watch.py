@@ -6,18 +6,24 @@ Only new events are counted, and each move is exported once, after its late repo
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
+from unittest.mock import AsyncMock
 
 import pytest
 
 from hasys.api.schema.failover_timeline import Timeline
+from hasys.api.server import local_observer
 from hasys.model.errors import Unavailable
 from hasys.node.telemetry.exporter import Exporter
-from hasys.node.telemetry.main import TelemetryCollector
+from hasys.node.telemetry.main import SETTLE_SECONDS, TelemetryCollector
+from hasys.observation.reader import NodeObservation
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
 from tests.support.api.failover_events import event, lost_node_events
-from tests.support.telemetry.sample_status import sample_status
+from tests.support.asyncio_backend import anyio_backend  # noqa: F401
+from tests.support.store.controller_harness import config
+from tests.support.workflows.store import Store
 
 pytestmark = pytest.mark.anyio
 
@@ -41,41 +47,14 @@ class RecordingExporter(Exporter):
         self.reconciles.append([step.reason for step in steps])
 
 
-class FakeCluster:
-    """A cluster that has the events ``before`` when the watch starts and produces the events ``after`` later."""
-
-    def __init__(self, before: Sequence[pb.Event], after: Sequence[pb.Event]) -> None:
-        self.before, self.after = before, after
-        self.reads = 0
-        self.down = False
-        self.exhausted = asyncio.Event()
-
-    async def status(self, group: str = "", *, timeout: float = 3.0) -> api.StatusResponse:
-        self.reads += 1
-        if self.down:
-            raise Unavailable("nobody")
-        return sample_status()
-
-    async def watch(self, kinds: Sequence[str] = (), group: str = "") -> AsyncIterator[api.WatchResponse]:
-        yield api.WatchResponse(changes=[*map(added, self.before), api.Change(type=api.WatchResponse.SYNCED)])
-        for new_event in self.after:
-            yield api.WatchResponse(changes=[added(new_event)])
-        self.exhausted.set()
-        await asyncio.Event().wait()
-
-
-def added(new_event: pb.Event) -> api.Change:
-    return api.Change(type=api.WatchResponse.ADDED, object=pb.Object(event=new_event))
-
-
 async def export_events(before: Sequence[pb.Event], after: Sequence[pb.Event]) -> RecordingExporter:
-    """Watch a cluster with these events and return the exporter that recorded the results."""
-    exporter, cluster = RecordingExporter(), FakeCluster(before, after)
-    telemetry = TelemetryCollector(cluster, exporter, settle=0.0)
-    task = asyncio.create_task(telemetry.watch_events())
-    await cluster.exhausted.wait()
-    for _ in range(10):
-        await asyncio.sleep(0)
+    """Watch a cluster that has the events ``before`` and later gets the events ``after``. Return the exporter."""
+    exporter, store = RecordingExporter(), Store()
+    store.record(*before)
+    task = asyncio.create_task(TelemetryCollector(store.client, exporter).watch_events())
+    await asyncio.sleep(1)
+    store.record(*after)
+    await asyncio.sleep(2 * SETTLE_SECONDS)
     task.cancel()
     await asyncio.wait([task])
     return exporter
@@ -117,49 +96,45 @@ async def test_steps_on_different_nodes_and_plain_stop_are_separate_reconciles()
     assert exporter.reconciles == [["ResourceStopped"], ["ForeignAddressRemoved"]]
 
 
-class Survivor(FakeCluster):
-    """A member without a leader, whose events are committed once ``has_leader`` is set."""
-
-    def __init__(self, uncommitted: Sequence[pb.Event]) -> None:
-        super().__init__((), uncommitted)
-        self.has_leader = asyncio.Event()
-
-    async def status(self, group: str = "", *, timeout: float = 3.0) -> api.StatusResponse:
-        return api.StatusResponse(cluster=api.ClusterView(uncommitted_event=self.after[-1].id))
-
-    async def list(self, kind: str, *, observed: bool) -> api.ListResponse:
-        return api.ListResponse(objects=[pb.Object(event=each) for each in self.after])
-
-    async def watch(self, kinds: Sequence[str] = (), group: str = "") -> AsyncIterator[api.WatchResponse]:
-        yield api.WatchResponse(changes=[api.Change(type=api.WatchResponse.SYNCED)])
-        await self.has_leader.wait()
-        yield api.WatchResponse(changes=map(added, self.after))
+def lose_leader(store: Store, monkeypatch: pytest.MonkeyPatch, uncommitted: Sequence[pb.Event]) -> None:
+    """Make the store that of a member without a leader, whose agent holds these events."""
+    observation = NodeObservation("n1", agent=store_pb2.Observation(events=uncommitted))
+    monkeypatch.setattr(local_observer, "observe", AsyncMock(return_value=observation))
+    observer = local_observer.LocalObserver(config())
+    store.service("Resources").find_observer = lambda: observer
+    store.service("Status")._add_local_groups = observer.add_to_status
+    store.engine.elect(None)
 
 
-async def test_failover_without_a_leader_is_exported_at_once_and_not_again() -> None:
+async def test_failover_without_a_leader_is_exported_at_once_and_not_again(monkeypatch: pytest.MonkeyPatch) -> None:
     events = sorted(lost_node_events(), key=lambda e: e.time.ToNanoseconds())
     for number, each in enumerate(events):
         each.id = f"id{number}"
         each.ClearField("metadata")
-    cluster, exporter = Survivor(events), RecordingExporter()
-    telemetry = TelemetryCollector(cluster, exporter, settle=0.0)
+    store, exporter = Store(), RecordingExporter()
+    telemetry = TelemetryCollector(store.client, exporter)
     task = asyncio.create_task(telemetry.watch_events())
+    await asyncio.sleep(1)
+    lose_leader(store, monkeypatch, events)
     await telemetry.refresh_status()
-    for _ in range(10):
-        await asyncio.sleep(0)
+    await asyncio.sleep(2 * SETTLE_SECONDS)
     assert "failover" in [timeline.kind for timeline in exporter.timelines]
-    cluster.has_leader.set()
-    await task
-    assert exporter.counted == [each.reason for each in events]
+    exported = list(exporter.timelines)
+    store.engine.elect("w")
+    store.record(*events)
+    await asyncio.sleep(2 * SETTLE_SECONDS)
+    task.cancel()
+    assert (exporter.counted, exporter.timelines) == ([each.reason for each in events], exported)
 
 
 async def test_status_is_cached_across_scrapes_and_cleared_when_unavailable() -> None:
-    cluster, exporter = FakeCluster((), ()), RecordingExporter()
-    telemetry = TelemetryCollector(cluster, exporter)
+    client, exporter, requests = Store().client, RecordingExporter(), list[object]()
+    client.after_call = requests.append
+    telemetry = TelemetryCollector(client, exporter)
     await asyncio.gather(*(telemetry.refresh_status() for _ in range(5)))
-    assert cluster.reads == 1
+    assert requests == [api.StatusRequest()]
     assert exporter.status is not None
-    cluster.down = True
-    fresh = TelemetryCollector(cluster, exporter)
+    client.error = Unavailable("nobody")
+    fresh = TelemetryCollector(client, exporter)
     await fresh.refresh_status()
     assert exporter.status is None
