@@ -20,6 +20,10 @@ import pytest
 
 from hasys.api.client import load_context
 from hasys.api.join import certificate_channel as channel
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.user_roles import Role
+from hasys.api.server.call_context import CommandWriter, service_methods
+from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model import cluster_level
@@ -34,21 +38,23 @@ from hasys.portable import files as portable_files
 from hasys.store.log.connections import TlsContexts
 from hasys.store.log.shutdown_reasons import NodeReplaced
 from hasys.store.log.transport import Transport, TransportCallbacks
+from hasys.store.member_list_resolution import MemberRegistry
 from hasys.util.credentials import Credentials
 from hasys.util.tls import NO_CHECK_TIME, tls_context
 from hasys.util.waiting import Attempts
-from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.manager_enrollment import manager_object
 from tests.chaos.cluster import random_subnet
 from tests.support.aged_certificates import days_left, set_days_left
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message, pattern
+from tests.support.workflows.store import Store
 
 NAMES = ("n1", "n2", "w")
 
 
 class Members:
-    """The servers n1 and n2, which have the CA key, and the witness w. It also stands in for the API client."""
+    """The servers n1 and n2, which have the CA key, and the witness w."""
 
     def __init__(self, hasys: Run, root: Path) -> None:
         network, self.root, self.original = random_subnet(), root, root / "original"
@@ -64,6 +70,7 @@ class Members:
         self.silent: set[str] = set()
         self.absent_state = "Silent"
         self.managers: list[pb.Object] = []
+        self._store: Store | None = None
         self.listeners = {n: socket.create_server((m.addresses[0], m.raft_port)) for n, m in self.listed.items()}
         for name in NAMES:
             threading.Thread(target=self._serve, args=(name,), daemon=True).start()
@@ -82,10 +89,32 @@ class Members:
         renew_own_certificates(self.configs[name], lambda: self.configs[name].members)
 
     def replace_ca(self, host: str = "n1", *, force: bool = False) -> str:
-        self.context, lines = load_context(self.root / host / "client"), []
-        issuer = Issuer(CaDirectory(self.root / host / "ca"), is_manual=True)
-        asyncio.run(CaReplacement(self, issuer, lines.append, force=force).run(host))
+        issuer, lines = Issuer(CaDirectory(self.root / host / "ca"), is_manual=True), list[str]()
+
+        async def run() -> None:
+            client = (await self._prepare_store()).client
+            client.context = load_context(self.root / host / "client")
+            await CaReplacement(client, issuer, lines.append, force=force).run(host)
+
+        asyncio.run(run())
         return "\n".join(lines)
+
+    async def _prepare_store(self) -> Store:
+        """Return the cluster's store. n1 leads it, and sees the members as the test has described them."""
+        store = self._store = self._store or Store()
+        engine, heard = store.engine, frozenset(self.listed.keys() - self.silent)
+        engine.stores, engine.live_voters = tuple(self.listed.values()), lambda: heard
+        engine.status = lambda: replace(type(engine).status(engine), connected=tuple(heard))
+        engine.learners = lambda: frozenset(self.silent if self.absent_state == "Joining" else ())
+        parts = self.configs["n1"], store.machine, store.engine
+        (registry := MemberRegistry(*parts)).refresh()
+        service = MaintenanceService(*parts, registry, CommandWriter(store.engine, "n1"), lambda: None)
+        store.methods.update((method.path, method) for method in service_methods(service, "Maintenance"))
+        with store.nodes.editing(Ref("Cluster", "", "demo")) as status:
+            status.level = self.level
+        if self.managers:
+            await store.client.apply(self.managers)
+        return store
 
     def assert_all_connect(self) -> None:
         for config, server in itertools.product(self.configs.values(), NAMES):
@@ -98,30 +127,6 @@ class Members:
         assert trusted != old
         assert (self.ca / "ca.key").read_bytes() == (self.root / "n2/ca/ca.key").read_bytes()
         assert [*self.root.glob("*/*/*next*"), *self.root.glob("w/ca")] == []
-
-    async def list(self, kind: str) -> api.ListResponse:
-        cluster = pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(level=self.level)))
-        return api.ListResponse(objects=[cluster] if kind == "Cluster" else self.managers)
-
-    async def members(self) -> api.ListMembersResponse:
-        response = api.ListMembersResponse()
-        for name, member in self.listed.items():
-            state = self.absent_state if name in self.silent else "Follower"
-            response.members.add(
-                name=name,
-                role=member.role,
-                addresses=member.addresses,
-                raft_port=member.raft_port,
-                state=state,
-                copies=member.copies,
-            )
-        return response
-
-    async def status(self) -> api.StatusResponse:
-        return api.StatusResponse()
-
-    async def call(self, *request: object, changes: bool) -> None:
-        """Accept the record of the unfinished command."""
 
 
 def connects(client: Credentials, server: Credentials) -> bool:
@@ -336,7 +341,7 @@ def test_unfinished_replacement_does_not_carry_an_administrator_over(members: Me
 
 def test_replacement_needs_force_to_leave_a_manager_behind(members: Members, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.node.certificates.ca_replacement.MANAGER_WAIT_SECONDS", 0.0)
-    members.managers = [pb.Object(manager=pb.Manager(metadata=pb.Metadata(name="office")))]
+    members.managers = [manager_object("office", Role.OPERATOR, "0" * 64)]
     with pytest.raises(Refused, match=pattern("ca_replacement.managers_silent")):
         members.replace_ca()
     assert has_message(members.replace_ca(force=True), "ca_replacement.managers_left_behind", names="office")

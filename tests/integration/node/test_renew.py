@@ -16,6 +16,7 @@ from unittest.mock import Mock
 import click
 import pytest
 
+from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard import agent_restart
@@ -32,10 +33,11 @@ from hasys.util import commands, systemd, waiting
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
-from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.cli.fixtures import Run
 from tests.support.messages import english, has_message, pattern
+from tests.support.workflows.connection import Connection
+from tests.support.workflows.store import Store
 
 
 def _status(**states: str) -> api.StatusResponse:
@@ -288,28 +290,16 @@ def test_remove_deletes_all_units_of_this_installation(
     assert stopped[:2] == ["hasys-demo-n1.service", "hasys-demo-n2.service"]
 
 
-class _Level3Client:
-    """A fake client for a cluster whose members all support level 3."""
-
-    def __init__(self, context: object) -> None:
-        pass
-
-    async def __aenter__(self) -> _Level3Client:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        pass
-
-    async def list(self, kind: str, *, stale: bool) -> api.ListResponse:
-        status = pb.ClusterStatus(level=3)
-        return api.ListResponse(objects=[pb.Object(cluster=pb.Cluster(status=status))])
-
-
 @pytest.mark.parametrize(("level", "exit_code"), [(2, 1), (3, 0), (4, 0)])
 def test_version_that_cannot_read_the_data_is_refused(
     hasys: Run, unit_dir: Path, monkeypatch: pytest.MonkeyPatch, level: int, exit_code: int
 ) -> None:
-    monkeypatch.setattr("hasys.api.client.Client", _Level3Client)
+    def connect(_context: object) -> Connection:
+        store = Store()
+        store.set_status(Ref("Cluster", "", "demo"), level=3)
+        return store.client
+
+    monkeypatch.setattr("hasys.api.client.Client", connect)
     result = hasys("renew", "--unit-dir", unit_dir, "--for-level", level)
     assert result.exit_code == exit_code
     assert (has_message(result.stderr, "renew.level_unsupported", needed=3, level=2)) == bool(exit_code)
