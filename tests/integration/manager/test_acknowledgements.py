@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any, cast
+from pathlib import Path
 
 import pytest
 
 from hasys.api.schema.errors import Denied
-from hasys.api.schema.user_roles import Permissions, Role
+from hasys.api.schema.user_roles import Role
 from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore, User
-from hasys.manager.cluster_registry import ClusterRegistry
-from hasys.manager.cluster_state import ClusterState, SentRevisions
+from hasys.manager.cluster_state import SentRevisions
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.rpc_dispatch import Requester
@@ -20,7 +18,9 @@ from hasys.manager.services.acknowledgements import Acknowledgements
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
+from tests.support.manager.enrollment import grant
 from tests.support.manager.event_builders import T0, event
+from tests.support.manager.registry import Registry
 from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
@@ -36,18 +36,10 @@ EVENTS = [
 class AcknowledgementHarness:
     """The acknowledgement service for one cluster whose group states the test controls."""
 
-    def __init__(self, database: Database, rights: Permissions) -> None:
+    def __init__(self, database: Database, directory: Path) -> None:
         self.database = database
-        self.state = ClusterState()
-        cluster = SimpleNamespace(id="a", name="Seoul", state=self.state, rights=lambda user: rights)
-
-        class FakeClusters(list[Any]):
-            def find(self, key: str) -> Any:
-                return self[0]
-
-            def notify_change(self) -> None: ...
-
-        self.clusters = cast(ClusterRegistry, FakeClusters([cluster]))
+        self.clusters = Registry(directory, lambda: T0 + 60)
+        self.state = self.clusters.add("a").state
         self.start()
 
     def start(self) -> None:
@@ -75,9 +67,10 @@ class AcknowledgementHarness:
 
 
 @pytest.fixture
-async def harness(database: Database) -> AcknowledgementHarness:
+async def harness(database: Database, tmp_path: Path) -> AcknowledgementHarness:
     await EventStore(database).add("a", EVENTS)
-    result = AcknowledgementHarness(database, Permissions(Role.OPERATOR))
+    result = AcknowledgementHarness(database, tmp_path)
+    await result.clusters.set_access("a", grant("kim", Role.OPERATOR))
     result.set_phases(web="Running alone", db="Running alone")
     return result
 
@@ -134,9 +127,12 @@ async def test_acknowledgement_survives_restart_unless_problem_was_resolved(harn
     assert harness.acknowledged_by() == ""
 
 
-async def test_only_operator_of_group_can_acknowledge(database: Database) -> None:
+async def test_only_operator_of_group_can_acknowledge(database: Database, tmp_path: Path) -> None:
     await EventStore(database).add("a", EVENTS)
-    restricted = AcknowledgementHarness(database, Permissions(Role.NOBODY, {"web": Role.OPERATOR, "db": Role.VIEWER}))
+    restricted = AcknowledgementHarness(database, tmp_path)
+    viewer = grant("kim", Role.VIEWER, "db")
+    viewer.access.metadata.name = "kim-db"
+    await restricted.clusters.set_access("a", grant("kim", Role.OPERATOR, "web"), viewer)
     restricted.set_phases(web="Failed", db="Failed")
     with pytest.raises(Denied, match=pattern("acknowledgement.denied_for_group", group="db")):
         await restricted.service.put(ack_request("e3"), KIM)

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from hasys.api.client.resumable_watch import WatchMerger
+from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, EventStore
@@ -23,35 +24,33 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.full_disk import limit_file_size
 from tests.support.manager.event_builders import T0, event
+from tests.support.manager.registry import Registry
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 
 
-class FakeCluster:
-    """The part of a watched cluster that the recorder uses. It holds the events from ``e1`` to ``newest``."""
-
-    def __init__(self) -> None:
-        self.id = self.name = "a"
-        self.error = ""
-        self.contact_age, self.leader_time = 0.0, T0 + 100.0
-        self.client = SimpleNamespace(list=self._list)
-        self.outages = SimpleNamespace(has_survivor=False)
-        self.newest = 0
-        self.reachable = True
-
-    def add_events(self, count: int = 1) -> list[pb.Event]:
-        self.newest += count
-        return [event(number, at=number) for number in range(self.newest - count + 1, self.newest + 1)]
-
-    async def _list(self, kind: str, *, observed: bool) -> api.ListResponse:
-        if not self.reachable:
-            raise Unreached("no server answers")
-        events = (event(number, at=number) for number in range(1, self.newest + 1))
-        return api.ListResponse(objects=[pb.Object(event=item) for item in events])
+@pytest.fixture
+def clusters(tmp_path: Path) -> Registry:
+    return Registry(tmp_path / "clusters", lambda: T0 + 100.0)
 
 
-def make_recorder(database: Database, *clusters: Any, clock_offset: float = 0.0) -> EventRecorder:
+def add_cluster(clusters: Registry, cluster_id: str = "a") -> WatchedCluster:
+    """Add a cluster that has just responded, and whose leader's clock is 100 seconds after ``T0``."""
+    cluster = clusters.add(cluster_id)
+    cluster._on_status(api.StatusResponse(cluster={"quorum": True, "time": {"seconds": T0 + 100}}))
+    return cluster
+
+
+def add_events(clusters: Registry, cluster: WatchedCluster, count: int = 1) -> list[pb.Event]:
+    """Commit events, of which the n-th of the cluster happens n seconds after ``T0``. Return them as stored."""
+    store = clusters.stores[cluster.id]
+    before = len(store.machine.list("Event"))
+    store.record(*(event(number, at=number) for number in range(before + 1, before + count + 1)))
+    return [obj.event for obj in store.machine.list("Event")[before:]]
+
+
+def make_recorder(database: Database, clusters: Registry, clock_offset: float = 0.0) -> EventRecorder:
     """Create a recorder whose clock is ``clock_offset`` seconds ahead of the cluster's."""
 
     def now() -> float:
@@ -62,41 +61,41 @@ def make_recorder(database: Database, *clusters: Any, clock_offset: float = 0.0)
 
 async def stored_numbers(database: Database) -> list[int]:
     stored = await EventStore(database).find(parse_query("", lambda name: [name]), ALL_TIME, 100)
-    return sorted(int(item.event.metadata.name[1:]) for item in stored)
+    return sorted(item.event.time.seconds - T0 for item in stored)
 
 
 async def test_events_are_written_later_without_gap_when_database_is_locked(
-    template_database: Path, tmp_path: Path
+    clusters: Registry, template_database: Path, tmp_path: Path
 ) -> None:
     file = shutil.copy(template_database, tmp_path / "other.db")
     database = Database(f"sqlite:///{file}", busy_timeout=0)
-    cluster = FakeCluster()
-    recorder = make_recorder(database, cluster)
-    await recorder.on_events(cluster, cluster.add_events(2))  # type: ignore[arg-type]
+    cluster = add_cluster(clusters)
+    recorder = make_recorder(database, clusters)
+    await recorder.on_events(cluster, add_events(clusters, cluster, 2))
     other = sqlite3.connect(file, isolation_level=None)
     other.execute("BEGIN IMMEDIATE")
-    await recorder.on_events(cluster, cluster.add_events())  # type: ignore[arg-type]
-    await recorder.on_events(cluster, cluster.add_events(3))  # type: ignore[arg-type]
+    await recorder.on_events(cluster, add_events(clusters, cluster))
+    await recorder.on_events(cluster, add_events(clusters, cluster, 3))
     await recorder.catch_up()
     assert await stored_numbers(database) == [1, 2]
     other.execute("ROLLBACK")
-    cluster.reachable = False
+    cluster.client.error = Unreached("no server answers")
     await recorder.catch_up()
-    cluster.reachable = True
+    cluster.client.error = None
     await recorder.catch_up()
-    await recorder.on_events(cluster, cluster.add_events())  # type: ignore[arg-type]
+    await recorder.on_events(cluster, add_events(clusters, cluster))
     assert await stored_numbers(database) == [1, 2, 3, 4, 5, 6, 7]
     assert await EventStore(database).gaps("a", ALL_TIME) == []
     database.close()
     other.close()
 
 
-async def test_full_disk_loses_no_event(database: Database) -> None:
-    cluster = FakeCluster()
-    recorder = make_recorder(database, cluster)
-    await recorder.on_events(cluster, cluster.add_events(2))  # type: ignore[arg-type]
+async def test_full_disk_loses_no_event(clusters: Registry, database: Database) -> None:
+    cluster = add_cluster(clusters)
+    recorder = make_recorder(database, clusters)
+    await recorder.on_events(cluster, add_events(clusters, cluster, 2))
     with limit_file_size(4096):
-        await recorder.on_events(cluster, cluster.add_events(50))  # type: ignore[arg-type]
+        await recorder.on_events(cluster, add_events(clusters, cluster, 50))
         await recorder.catch_up()
         assert await stored_numbers(database) == [1, 2]
         assert has_message(recorder.error, "manager_database.unavailable")  # The web UI shows this error.
@@ -104,12 +103,15 @@ async def test_full_disk_loses_no_event(database: Database) -> None:
     assert await stored_numbers(database) == list(range(1, 53))
 
 
-async def test_watermark_advances_only_for_reachable_clusters(database: Database) -> None:
-    reachable, unreachable = FakeCluster(), FakeCluster()
-    unreachable.id, unreachable.contact_age = "b", 80.0
-    recorder = make_recorder(database, reachable, unreachable)
+async def test_watermark_advances_only_for_reachable_clusters(
+    clusters: Registry, database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.manager.cluster_registry.time", SimpleNamespace(monotonic=lambda: 1000.0))
+    reachable, unreachable = add_cluster(clusters), add_cluster(clusters, "b")
+    unreachable.last_contact = 1000.0 - 80.0
+    recorder = make_recorder(database, clusters)
     for cluster in (reachable, unreachable):
-        await recorder.on_events(cluster, cluster.add_events())  # type: ignore[arg-type]
+        await recorder.on_events(cluster, add_events(clusters, cluster))
     await recorder.update_watermarks()
     coverage = await EventStore(database).stored_time_ranges(["a", "b", "c"])
     spans = {name: tuple(time // 10**6 - T0 for time in times) for name, times in coverage.items()}
@@ -117,12 +119,12 @@ async def test_watermark_advances_only_for_reachable_clusters(database: Database
 
 
 async def test_events_are_not_pruned_when_manager_clock_jumps_years_ahead(
-    database: Database, monkeypatch: pytest.MonkeyPatch
+    clusters: Registry, database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("hasys.manager.history.recorder.RETRY_SECONDS", 0)
-    cluster, pruned = FakeCluster(), asyncio.Event()
-    recorder = make_recorder(database, cluster, clock_offset=10 * 365 * 86400)
-    await recorder.on_events(cluster, cluster.add_events(3))  # type: ignore[arg-type]
+    cluster, pruned = add_cluster(clusters), asyncio.Event()
+    recorder = make_recorder(database, clusters, clock_offset=10 * 365 * 86400)
+    await recorder.on_events(cluster, add_events(clusters, cluster, 3))
     prune = EventStore.prune
 
     async def prune_and_signal(events: EventStore, before: int) -> int:
@@ -193,10 +195,10 @@ async def test_watermarks_are_updated_when_clock_is_set_back(
 
 
 async def test_hung_database_does_not_block_the_event_stream(
-    database: Database, monkeypatch: pytest.MonkeyPatch
+    clusters: Registry, database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster: Any = FakeCluster()
-    recorder, unblocked, transact = make_recorder(database, cluster), asyncio.Event(), database.transact
+    cluster = add_cluster(clusters)
+    recorder, unblocked, transact = make_recorder(database, clusters), asyncio.Event(), database.transact
 
     async def hang(work: Any) -> Any:
         await unblocked.wait()
@@ -204,8 +206,8 @@ async def test_hung_database_does_not_block_the_event_stream(
 
     monkeypatch.setattr(database, "transact", hang)
     monkeypatch.setattr("hasys.manager.history.recorder.WRITE_WAIT_SECONDS", 0.0)
-    await recorder.on_events(cluster, cluster.add_events(2))
-    await recorder.on_events(cluster, cluster.add_events())
+    await recorder.on_events(cluster, add_events(clusters, cluster, 2))
+    await recorder.on_events(cluster, add_events(clusters, cluster))
     unblocked.set()
     await recorder.catch_up()
     assert await stored_numbers(database) == [1, 2, 3]

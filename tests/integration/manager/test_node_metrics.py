@@ -4,47 +4,47 @@ from __future__ import annotations
 
 import io
 import zipfile
-from dataclasses import dataclass, field
 from math import isnan
-from typing import cast
+from pathlib import Path
 
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from hasys.api.schema.errors import Invalid
-from hasys.api.schema.user_roles import Permissions, Role
+from hasys.api.schema.user_roles import Role
 from hasys.manager.auth.accounts import User
-from hasys.manager.cluster_registry import WatchedCluster
-from hasys.manager.cluster_state import ClusterState
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.node_metrics import RETENTION_SECONDS, ROW_SECONDS, SAMPLE_INTERVAL_SECONDS, STEP_SECONDS
 from hasys.manager.history.node_metrics import NodeMetricsStore as MetricsStore
-from hasys.manager.outages.tracker import OutageTracker
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.node_metrics import Figures
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2 as api
 from tests.proofs import proves
+from tests.support.manager.enrollment import grant
 from tests.support.manager.event_builders import T0, event
+from tests.support.manager.registry import Registry
 
 pytestmark = pytest.mark.anyio
 REQUESTER = Requester("192.0.2.1", user=User("kim"))
 START_TIME = T0 - T0 % ROW_SECONDS
 
 
-@dataclass
-class FakeCluster:
-    id: str = "a"
-    error: str = ""
-    clock_skew: float = 0.0
-    role: Role = Role.VIEWER
-    state: ClusterState = field(default_factory=ClusterState)
-    outages: OutageTracker = field(default_factory=lambda: OutageTracker(0.0, 0.0))
+class MetricsHarness:
+    """A metrics store for one cluster, whose nodes are sampled in virtual time at the manager's interval."""
 
-    def rights(self, user: User) -> Permissions:
-        return Permissions(self.role)
+    def __init__(self, database: Database, directory: Path) -> None:
+        self.now = float(START_TIME)
+        self.clusters = Registry(directory, lambda: self.now)
+        self.cluster = self.clusters.add("a")
+        self.events = EventStore(database)
+        self.database = database
+        self.restart()
+
+    def restart(self) -> None:
+        self.store = MetricsStore(self.database, self.clusters, lambda: self.now)
 
     def report_metrics(self, **cpu: float) -> None:
         """Apply a status with the given CPU usage per node. Disk and network rates are derived from the same value."""
@@ -53,33 +53,18 @@ class FakeCluster:
             metrics = status.nodes.add(name=name).figures
             metrics.cpu, metrics.disk.written = value, value * 1000
             metrics.traffic["lo"].sent, metrics.traffic["eth0"].sent = 9e9, value * 10
-        self.state.apply_status(status)
-
-
-class MetricsHarness:
-    """A metrics store for one cluster, whose nodes are sampled in virtual time at the manager's interval."""
-
-    def __init__(self, database: Database) -> None:
-        self.now = float(START_TIME)
-        self.cluster = FakeCluster()
-        self.events = EventStore(database)
-        self.database = database
-        self.restart()
-
-    def restart(self) -> None:
-        self.store = MetricsStore(self.database, [cast("WatchedCluster", self.cluster)], lambda: self.now)
+        self.cluster.state.apply_status(status)
 
     async def advance(self, seconds: float, **cpu: float) -> None:
         for _ in range(round(seconds / SAMPLE_INTERVAL_SECONDS)):
-            self.cluster.report_metrics(**cpu)
+            self.report_metrics(**cpu)
             await self.store.record_samples()
             self.now += SAMPLE_INTERVAL_SECONDS
 
     async def query(
         self, last: float = 600, *, group: str = "", node: str = "", can_view: bool = True
     ) -> pb.CourseResponse:
-        clusters = [cast("WatchedCluster", self.cluster)]
-        service = Figures(self.store, self.events, clusters, lambda: self.now, lambda _: lambda *_: can_view)
+        service = Figures(self.store, self.events, self.clusters, lambda: self.now, lambda _: lambda *_: can_view)
         request = pb.CourseRequest(cluster="a", group=group, node=node, last=Duration(seconds=int(last)))
         return await service.course(request, REQUESTER)
 
@@ -92,8 +77,10 @@ class MetricsHarness:
 
 
 @pytest.fixture
-def harness(database: Database) -> MetricsHarness:
-    return MetricsHarness(database)
+async def harness(database: Database, tmp_path: Path) -> MetricsHarness:
+    result = MetricsHarness(database, tmp_path)
+    await result.clusters.set_access("a", grant("kim", Role.VIEWER))
+    return result
 
 
 def measured(values: object) -> list[float]:
@@ -161,7 +148,7 @@ async def test_group_history_is_returned_only_to_users_who_can_view_group(harnes
     assert not (await harness.query(group="web", can_view=False)).nodes
     other = await harness.query(node="n1", can_view=False)
     assert (len(other.nodes), len(other.moves)) == (1, 0)
-    harness.cluster.role = Role.NOBODY
+    await harness.clusters.set_access("a")
     with pytest.raises(NotFound):
         await harness.query(node="n1")
 

@@ -2,80 +2,58 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import asyncio
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 from starlette.websockets import WebSocket
 
-from hasys.api.schema.user_roles import Permissions, Role
-from hasys.manager import live_updates
+from hasys.api.schema.user_roles import Role
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_registry import ClusterRegistry
-from hasys.manager.cluster_state import ClusterState
 from hasys.manager.live_updates import STALE_SECONDS, stream_updates
 from hasys.manager.routes import SESSION_COOKIE, Routes
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.v1 import api_pb2 as api
 from tests.proofs import proves
+from tests.support.asyncio_backend import anyio_backend  # noqa: F401
+from tests.support.cli import virtual_time
+from tests.support.manager.enrollment import grant
+from tests.support.manager.registry import Registry
 
 pytestmark = pytest.mark.anyio
 REQUESTER = Requester("192.0.2.1", user=User("kim"))
 
 
-@dataclass
-class FakeCluster:
-    id: str
-    contact_age: float | None = 0.0
-    error: str = ""
-    role: Role = Role.VIEWER
-    state: ClusterState = field(default_factory=ClusterState)
-    manager_name: str = "office"
-
-    @property
-    def name(self) -> str:
-        return self.id
-
-    def rights(self, user: User) -> Permissions:
-        return Permissions(self.role)
-
-
-class FakeClusters(list[FakeCluster]):
-    """A list of clusters that signals a change only on subscription. Each later message is a heartbeat."""
-
-    now = 100.0
-
-    def subscribe(self, changed: object) -> object:
-        changed.set()  # type: ignore[attr-defined]
-        return lambda: None
-
-
-@pytest.fixture(autouse=True)
-def short_heartbeat(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shorten the heartbeat interval, which the stream waits in real time before each message but the first."""
-    monkeypatch.setattr(live_updates, "HEARTBEAT_SECONDS", 0.001)
+def wall_clock() -> float:
+    return 100.0 + virtual_time.now()
 
 
 @pytest.fixture
-def clusters() -> FakeClusters:
-    result = FakeClusters([FakeCluster("a"), FakeCluster("b")])
-    for cluster in result:
+async def clusters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Registry:
+    """Return the clusters ``a`` and ``b``, which have just responded and which kim may view."""
+    monkeypatch.setattr("hasys.manager.cluster_registry.time", SimpleNamespace(monotonic=virtual_time.now))
+    registry = Registry(tmp_path, wall_clock)
+    for name in ("a", "b"):
+        cluster = registry.add(name)
+        await registry.set_access(name, grant("kim", Role.VIEWER))
         cluster.state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web")]))
-    return result
+        cluster.last_contact = virtual_time.now()
+    return registry
 
 
 def cluster_ids(message: pb.Live) -> list[str]:
     return [cluster.id for cluster in message.clusters]
 
 
-async def test_update_includes_only_changed_clusters(clusters: FakeClusters) -> None:
-    stream = stream_updates(cast("ClusterRegistry", clusters), REQUESTER, lambda: clusters.now)
+async def test_update_includes_only_changed_clusters(clusters: Registry) -> None:
+    stream = stream_updates(clusters, REQUESTER, wall_clock)
     assert cluster_ids(await anext(stream)) == ["a", "b"]
     assert cluster_ids(await anext(stream)) == []
-    clusters[1].state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web", active="n2")]))
+    clusters.find("b").state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web", active="n2")]))
     second = await anext(stream)
     assert cluster_ids(second) == ["b"]
     assert [group.view.active for group in second.clusters[0].groups] == ["n2"]
@@ -83,17 +61,17 @@ async def test_update_includes_only_changed_clusters(clusters: FakeClusters) -> 
 
 
 @proves("F10")
-async def test_update_reports_joined_and_removed_nodes(clusters: FakeClusters) -> None:
-    stream = stream_updates(cast("ClusterRegistry", clusters), REQUESTER, lambda: clusters.now)
+async def test_update_reports_joined_and_removed_nodes(clusters: Registry) -> None:
+    stream = stream_updates(clusters, REQUESTER, wall_clock)
     await anext(stream)
     for nodes in (["n1", "n2"], ["n2"]):  # The browser never receives n1.
         status = api.StatusResponse(
             groups=[api.GroupView(name="web")], nodes=[api.NodeView(name=node) for node in nodes]
         )
-        clusters[0].state.apply_status(status)
+        clusters.find("a").state.apply_status(status)
     (left,) = (await anext(stream)).clusters
     assert ([node.name for node in left.nodes], list(left.gone_nodes)) == (["n2"], [])
-    clusters[0].state.apply_status(
+    clusters.find("a").state.apply_status(
         api.StatusResponse(groups=[api.GroupView(name="web")], nodes=[api.NodeView(name="n3")])
     )
     (changed,) = (await anext(stream)).clusters
@@ -101,27 +79,27 @@ async def test_update_reports_joined_and_removed_nodes(clusters: FakeClusters) -
     await stream.aclose()
 
 
-async def test_unreachable_cluster_is_reported_once_with_last_contact_time(clusters: FakeClusters) -> None:
-    stream = stream_updates(cast("ClusterRegistry", clusters), REQUESTER, lambda: clusters.now)
+async def test_unreachable_cluster_is_reported_once_with_last_contact_time(clusters: Registry) -> None:
+    stream = stream_updates(clusters, REQUESTER, wall_clock)
     await anext(stream)
-    clusters.now = 100.0 + STALE_SECONDS + 1
-    clusters[1].contact_age = STALE_SECONDS + 1
+    await asyncio.sleep(STALE_SECONDS + 1)
+    clusters.find("a").last_contact = virtual_time.now()
     unreachable = await anext(stream)
     assert [(cluster.id, cluster.heard.seconds) for cluster in unreachable.clusters] == [("b", 100)]
     assert cluster_ids(await anext(stream)) == []
-    clusters[1].contact_age = 0.0
+    clusters.find("b").last_contact = virtual_time.now()
     recovered = await anext(stream)
     assert [(cluster.id, cluster.HasField("heard")) for cluster in recovered.clusters] == [("b", False)]
     await stream.aclose()
 
 
-async def test_full_state_is_resent_when_user_regains_permissions(clusters: FakeClusters) -> None:
-    stream = stream_updates(cast("ClusterRegistry", clusters), REQUESTER, lambda: clusters.now)
+async def test_full_state_is_resent_when_user_regains_permissions(clusters: Registry) -> None:
+    stream = stream_updates(clusters, REQUESTER, wall_clock)
     await anext(stream)
-    clusters[0].role = Role.NOBODY
+    await clusters.set_access("a")
     (lost,) = (await anext(stream)).clusters
     assert (lost.id, lost.role, len(lost.groups)) == ("a", "", 0)
-    clusters[0].role = Role.OPERATOR
+    await clusters.set_access("a", grant("kim", Role.OPERATOR))
     (regained,) = (await anext(stream)).clusters
     assert (regained.role, len(regained.groups)) == ("Operator", 1)
     await stream.aclose()

@@ -2,30 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from types import SimpleNamespace
-from typing import Any, cast
+import asyncio
+from pathlib import Path
 
 import pytest
 
-from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import KINDS
-from hasys.manager.cluster_registry import WATCHED_KINDS, WatchedCluster
-from hasys.manager.cluster_state import ClusterState
+from hasys.api.server import resources_service
+from hasys.manager.cluster_registry import WATCHED_KINDS
+from hasys.v1 import api_pb2 as api
+from tests.support.asyncio_backend import anyio_backend  # noqa: F401
+from tests.support.manager.registry import Registry
 
 pytestmark = pytest.mark.anyio
 
 
-async def test_watch_falls_back_to_kinds_that_cluster_supports() -> None:
-    unsupported, requested = [kind.name for kind in KINDS.values() if kind.level > 2], list[str]()
-
-    async def watch_objects(kinds: Sequence[str]) -> None:
-        for kind in unsupported:
-            if kind in kinds:
-                raise UnknownKind(kind, "xyzzy")
-        requested.extend(kinds)
-
-    cluster = SimpleNamespace(state=ClusterState(), _watch_objects=watch_objects)
-    await WatchedCluster._follow_objects(cast(Any, cluster))
-    assert requested == [kind for kind in WATCHED_KINDS if kind not in unsupported]
+async def test_watch_falls_back_to_kinds_that_cluster_supports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    supported = {name: kind for name, kind in KINDS.items() if kind.level <= 2}
+    monkeypatch.setattr(resources_service, "KINDS", supported)
+    cluster = Registry(tmp_path, lambda: 0.0).add("a")
+    requests = list[api.WatchRequest]()
+    cluster.client.after_call = requests.append
+    following = asyncio.create_task(cluster._follow_objects())
+    await asyncio.wait_for(cluster._objects_loaded.wait(), 1)
+    following.cancel()
+    assert [request.kinds for request in requests] == [[kind for kind in WATCHED_KINDS if kind in supported]]
     assert not cluster.state.supports_users
