@@ -12,7 +12,6 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any, cast
 
 import pytest
 
@@ -75,7 +74,7 @@ class Senders:
     async def start(self, name: str) -> None:
         harness = self.harnesses[name]
         await harness.start()
-        clusters = cast(Any, harness.clusters)
+        clusters = harness.clusters
         if name == MANAGER_SENDER:
             coordinator = SenderCoordinator(MANAGER_SENDER, harness.dispatcher, clusters, lambda: harness.monotonic)
             self.service = Notifiers(self.registry, coordinator, harness.store, clusters)
@@ -84,7 +83,7 @@ class Senders:
                 self.directories[name],
                 self.invitations[name],
                 harness.dispatcher,
-                clusters[0],
+                harness.cluster,
                 lambda: harness.monotonic,
             )
         self.dead.discard(name)
@@ -92,7 +91,7 @@ class Senders:
 
     def set_status(self, status: api.StatusResponse) -> None:
         for harness in self.harnesses.values():
-            harness.clusters[0].status = status
+            harness.cluster.status = status
 
     async def publish(self, reason: str, node: str = "n1", actor: str = "") -> None:
         """Deliver a new event to every sender that is alive."""
@@ -179,7 +178,7 @@ async def test_notifier_sends_alert_when_manager_cannot_deliver(senders: Senders
 
 
 async def test_notifier_sends_alert_when_manager_cannot_reach_cluster(senders: Senders) -> None:
-    senders.manager.clusters[0].error = "no server answers"
+    senders.manager.cluster.error = "no server answers"
     await senders.run(10)
     await senders.harnesses["n1"].publish(event("GroupFailed", senders.manager.now))
     assert await senders.run(10) == [("n1", FAILED)]

@@ -14,12 +14,12 @@ from tests.support.api.pki import CertificateAuthority
 from tests.support.workflows.store import Store
 
 
-def write_credentials(directory: Path) -> Path:
+def write_credentials(directory: Path, name: str = "") -> Path:
     """Create and return the directory of a joined cluster. Nothing connects to its server."""
     files = CertificateAuthority(directory).issue("office", "manager")
     files.key.chmod(0o600)
     tls = {name: str(getattr(files, name)) for name in ("ca", "certificate", "key")}
-    (directory / "client.yaml").write_text(yaml.safe_dump({"servers": ["127.0.0.1:1"], "tls": tls}))
+    (directory / "client.yaml").write_text(yaml.safe_dump({"cluster": name, "servers": ["127.0.0.1:1"], "tls": tls}))
     return directory
 
 
@@ -35,8 +35,12 @@ class Registry(ClusterRegistry):
         directory, store = write_credentials(self._directory / cluster_id), Store()
         cluster = WatchedCluster(directory, self._clock, self.notify_change, self.on_events)
         store.client.context, cluster.client = cluster.client.context, store.client
-        self._clusters[cluster_id], self.stores[cluster_id] = cluster, store
+        self.stores[cluster_id] = store
+        self.put(cluster)
         return cluster
+
+    def put(self, cluster: WatchedCluster) -> None:
+        self._clusters[cluster.id] = cluster
 
     async def set_access(self, cluster_id: str, *grants: pb.Object) -> None:
         """Replace the Access objects in a cluster's store, and let the manager read them."""

@@ -57,9 +57,9 @@ async def test_slow_failover_is_sent_despite_other_events_and_so_is_its_end(worl
 
 
 async def test_quick_takeover_of_a_pair_is_one_alert_that_names_the_failover(world: NotificationHarness) -> None:
-    world.clusters[0].status = with_majority(policy="gateway")
+    world.cluster.status = with_majority(policy="gateway")
     await world.advance(1)
-    world.clusters[0].status = without_majority("n2", held=True, policy="gateway")
+    world.cluster.status = without_majority("n2", held=True, policy="gateway")
     await world.advance(30)
     (subject,) = world.take_subjects()
     assert has_message(subject, "alert.groups_failed_over")
@@ -109,7 +109,7 @@ async def test_each_server_of_a_load_balancer_has_its_own_alert_and_all_clear(wo
 
 @pytest.mark.parametrize(("work", "titles"), [("ObjectCreated", []), ("OperationSucceeded", ["[Warning]"])])
 async def test_only_a_first_copy_may_take_hours(world: NotificationHarness, work: str, titles: list[str]) -> None:
-    world.clusters[0].status = status = with_majority()
+    world.cluster.status = status = with_majority()
     status.groups[0].resources.add().copies.add(state="Joining")
     await _titles_after(world, work)
     assert await _titles_after(world, "RedundancyLost") == []
@@ -118,10 +118,10 @@ async def test_only_a_first_copy_may_take_hours(world: NotificationHarness, work
 
 
 async def test_late_report_of_a_silent_peer_does_not_spoil_the_all_clear(world: NotificationHarness) -> None:
-    world.clusters[0].status = without_majority("n1", held=True, policy="safe")
+    world.cluster.status = without_majority("n1", held=True, policy="safe")
     await world.advance(10)
     world.take_subjects()
-    world.clusters[0].status = with_majority(term=2, policy="safe")
+    world.cluster.status = with_majority(term=2, policy="safe")
     await world.publish(event("InterfaceLost", world.now))
     assert await _titles_after(world, "InterfaceBack", 20) == ["[OK]"]
 
@@ -136,9 +136,9 @@ async def test_flapping_problem_keeps_one_alert_open_until_it_is_stable(world: N
 
 
 async def test_group_that_stops_for_lack_of_a_node_gets_no_all_clear(world: NotificationHarness) -> None:
-    world.clusters[0].status = with_majority()
+    world.cluster.status = with_majority()
     await _titles_after(world, "GroupFailed")
-    world.clusters[0].status = with_majority(phase="Stopped")
+    world.cluster.status = with_majority(phase="Stopped")
     assert await _titles_after(world, "GroupStopped", 70) == ["[Critical]"]
 
 
@@ -151,7 +151,7 @@ async def test_probe_of_a_command_is_no_warning_even_from_an_older_leader(world:
 
 
 async def test_new_member_is_alerted_only_if_it_does_not_start(world: NotificationHarness) -> None:
-    world.clusters[0].status = status = with_majority()
+    world.cluster.status = status = with_majority()
     await world.advance(1)
     status.nodes.add(name="n3", state="Lost")
     await world.publish(event("NodeLost", world.now, node="n3"))

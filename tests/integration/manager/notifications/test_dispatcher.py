@@ -152,7 +152,8 @@ async def test_events_during_manager_downtime_are_one_message_marked_late(world:
 
 
 async def test_event_is_not_marked_late_when_cluster_clock_is_skewed(world: NotificationHarness) -> None:
-    world.clusters[0].clock_skew = -10 * LATE_SECONDS
+    world.cluster.ahead = -10 * LATE_SECONDS
+    await world.advance(1)
     await world.publish(event("GroupFailed", world.now - 10 * LATE_SECONDS))
     await world.advance(10)
     assert [message.incidents[0].late for _, message in world.sent] == [False]
@@ -161,7 +162,7 @@ async def test_event_is_not_marked_late_when_cluster_clock_is_skewed(world: Noti
 async def test_past_events_of_newly_added_cluster_are_not_sent(world: NotificationHarness) -> None:
     world.now += HOUR
     await world.start()
-    world.clusters[0].id = "c2"
+    world.cluster.id = "c2"
     await world.publish(*failover(NOON - HOUR), *failover(NOON - 1800))
     await world.publish(*failover(NOON))
     await world.advance(60)
@@ -231,7 +232,7 @@ def _take_daily_reports(world: NotificationHarness) -> list[str]:
 
 
 async def test_daily_report_is_sent_each_day_and_counts_unhealthy_groups(world: NotificationHarness) -> None:
-    world.clusters[0].set_groups(
+    world.cluster.set_groups(
         api.GroupView(name="web", phase="Running"),
         api.GroupView(name="db", phase="Blocked", reason="no node can take it"),
     )

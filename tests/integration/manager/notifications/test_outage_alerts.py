@@ -30,18 +30,18 @@ async def harness(database: Database, tmp_path: Path) -> NotificationHarness:
     await result.start()
     result.store.put_contact(mail_contact())
     result.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning"))
-    result.clusters[0].status = with_majority()
+    result.cluster.status = with_majority()
     await result.advance(1)
     return result
 
 
 async def _lose_majority(harness: NotificationHarness) -> None:
-    harness.clusters[0].status = without_majority("n2")
+    harness.cluster.status = without_majority("n2")
     await harness.advance(10)
 
 
 async def _recover(harness: NotificationHarness, epoch: int = 2, seconds: float = 10) -> None:
-    harness.clusters[0].status = with_majority(term=epoch, epoch=epoch)
+    harness.cluster.status = with_majority(term=epoch, epoch=epoch)
     await harness.advance(seconds)
 
 
@@ -55,15 +55,15 @@ async def test_each_quorum_loss_and_recovery_is_sent_within_seconds(harness: Not
 
 async def test_group_restart_in_same_epoch_is_part_of_recovery_message(harness: NotificationHarness) -> None:
     await _lose_majority(harness)
-    harness.clusters[0].status = with_majority(term=2, phase="Starting")
+    harness.cluster.status = with_majority(term=2, phase="Starting")
     await harness.advance(3)
-    harness.clusters[0].status = with_majority(term=2)
+    harness.cluster.status = with_majority(term=2)
     await harness.advance(10)
     assert harness.take_subjects() == [LOST, RESTORED]
 
 
 async def test_backup_alert_of_a_lone_survivor_is_sent_once(harness: NotificationHarness) -> None:
-    harness.clusters[0].status = without_majority("n2", held=True)
+    harness.cluster.status = without_majority("n2", held=True)
     await harness.advance(20)
     harness.take_subjects()
     alert = event("MassChangeDetected", harness.now, node="n2")
@@ -83,21 +83,21 @@ async def test_backup_alert_of_a_lone_survivor_is_sent_once(harness: Notificatio
 
 
 async def test_leader_election_raises_no_alert(harness: NotificationHarness) -> None:
-    harness.clusters[0].status = without_majority("n2")
+    harness.cluster.status = without_majority("n2")
     await harness.advance(5)
     await _recover(harness, seconds=60)
     assert harness.take_subjects() == []
 
 
 async def test_unreachable_cluster_is_reported_once_across_manager_restart(harness: NotificationHarness) -> None:
-    harness.clusters[0].error = "no server answers"
+    harness.cluster.error = "no server answers"
     await harness.advance(10)
     assert harness.take_subjects() == [
         "[Critical] cluster factory is unreachable: no server answers, and 1 more - factory"
     ]
     await harness.start()
     await harness.advance(60)
-    harness.clusters[0].error, harness.clusters[0].status = "", without_majority("n2")
+    harness.cluster.error, harness.cluster.status = "", without_majority("n2")
     await harness.advance(2)
     await _recover(harness)
     assert harness.take_subjects() == ["[OK] cluster factory is reachable again. web is running on n1. - factory"]
@@ -106,7 +106,7 @@ async def test_unreachable_cluster_is_reported_once_across_manager_restart(harne
 async def test_critical_rule_for_one_group_gets_its_outage_and_forced_failover(harness: NotificationHarness) -> None:
     harness.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Critical", groups=["web"]))
     await _lose_majority(harness)
-    harness.clusters[0].status = without_majority("n2", held=True, forced=True)
+    harness.cluster.status = without_majority("n2", held=True, forced=True)
     await harness.advance(10)
     assert harness.take_subjects() == [
         "[Critical] web is down: the cluster has no majority - factory",
@@ -134,7 +134,7 @@ async def test_flapping_connection_is_damped_to_one_open_alert(harness: Notifica
 
 
 async def test_group_that_stays_down_is_reported_without_critical_event(harness: NotificationHarness) -> None:
-    harness.clusters[0].status = with_majority(epoch=2, phase="FailingOver")
+    harness.cluster.status = with_majority(epoch=2, phase="FailingOver")
     await harness.advance(55)
     assert harness.take_subjects() == []
     await harness.advance(10)
@@ -156,10 +156,10 @@ async def test_event_just_before_outage_is_not_sent_as_current_state(harness: No
 
 async def test_message_delayed_by_rule_hours_reports_current_state(harness: NotificationHarness) -> None:
     harness.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning", hours=pb.Hours(begin="12:10")))
-    harness.clusters[0].status = with_majority(epoch=2, node="n2")
+    harness.cluster.status = with_majority(epoch=2, node="n2")
     await harness.publish(*failover(harness.now))
     await harness.advance(60)
-    harness.clusters[0].status = with_majority(epoch=3, node="n1")  # a switchover; its events match no rule
+    harness.cluster.status = with_majority(epoch=3, node="n1")  # a switchover; its events match no rule
     await harness.advance(600, 2)
     assert harness.take_subjects() == [
         "[Warning] web is running on n1 (earlier: web is running on n2 after a failover) - factory"
@@ -185,7 +185,7 @@ async def test_critical_alert_skips_backoff_of_earlier_message(harness: Notifica
 
 
 async def test_silent_server_is_named_before_its_peer_declares_it_lost(harness: NotificationHarness) -> None:
-    status = harness.clusters[0].status = without_majority("n2")
+    status = harness.cluster.status = without_majority("n2")
     for node in status.nodes[:2]:
         node.role, node.state = "Voter", "NotReady"
     await harness.advance(10)

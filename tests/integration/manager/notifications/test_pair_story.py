@@ -74,11 +74,11 @@ class Pair(Replay):
         await self.events.add("c1", await self.receive(*self.committed))
 
     def show_both(self, active: str, term: int, epoch: int) -> None:
-        status = self.clusters[0].status = with_majority(term=term, epoch=epoch, node=active, policy="gateway")
+        status = self.cluster.status = with_majority(term=term, epoch=epoch, node=active, policy="gateway")
         status.nodes.add(name="n2" if active == "n1" else "n1", state="Ready")
 
     def show_survivor(self, phase: str, **fields: Any) -> None:
-        status = self.clusters[0].status = _survivor_status(phase, **fields)
+        status = self.cluster.status = _survivor_status(phase, **fields)
         history = FailureHistory()
         for item in self.outbox:
             history.observe(item)
@@ -111,7 +111,7 @@ class Pair(Replay):
         return [move for move in map(move_to_proto, reversed(records)) if move.kind != "start"]
 
     async def list_interruptions(self) -> list[tuple[float, str]]:
-        span = TimeSpan(0, self.clusters[0].outages.observed_until)
+        span = TimeSpan(0, self.cluster.outages.observed_until)
         found = await GroupHistory(self.events, self.outages).interruptions("c1", "web", span, True, 0)
         return [(item.duration / 1e6, item.cause) for item in found]
 
@@ -166,9 +166,9 @@ async def test_restart_of_the_survivors_store_is_no_emergency(pair: Pair, silenc
     await pair.take_over()
     await pair.advance(30)
     pair.take_subjects()
-    pair.clusters[0].error = "no server responds"
+    pair.cluster.error = "no server responds"
     await pair.advance(silence)
-    pair.clusters[0].error = ""
+    pair.cluster.error = ""
     pair.show_survivor("Running", active="n1", held_by="n1", held_for={"seconds": 60})
     await pair.advance(3)
     assert [subject.split()[0] for subject in pair.take_subjects()] == grades
@@ -186,9 +186,9 @@ async def test_group_that_is_not_taken_over_is_critical(pair: Pair) -> None:
 async def test_contact_names_the_members_that_are_down(pair: Pair, others: tuple[str, ...], expected: str) -> None:
     await pair.begin()
     pair.show_survivor("Blocked")
-    pair.clusters[0].status.nodes.extend(api.NodeView(name=name, state="Lost") for name in others)
+    pair.cluster.status.nodes.extend(api.NodeView(name=name, state="Lost") for name in others)
     await pair.advance(10)
-    contact = describe_cluster_contact(pair.clusters[0])
+    contact = describe_cluster_contact(pair.cluster)
     assert contact == expected
     assert not re.search("[a-z]{2}", translate_text(contact, "ko"))
 
@@ -211,7 +211,7 @@ async def test_warning_is_followed_by_a_critical_alert_when_the_group_goes_down(
     await pair.advance(20)
     assert [subject.split()[0] for subject in pair.take_subjects()] == ["[Warning]"]
     pair.show_survivor("Blocked")
-    pair.clusters[0].status.cluster.observed = is_observed
+    pair.cluster.status.cluster.observed = is_observed
     await pair.advance(400, 2)
     assert [subject.split()[0] for subject in pair.take_subjects()] == ["[Critical]"]
     assert list(pair.store.open_problems("c1", "").values()) == ["Warning" if is_observed else "Critical"]
@@ -250,7 +250,7 @@ async def test_each_event_of_the_survivor_is_sent_and_stored_once(pair: Pair) ->
         count = sum(contact == "kim" for contact, _ in pair.sent)
         await pair.advance(6)
         assert sum(contact == "kim" for contact, _ in pair.sent) == count + 1
-        pair.clusters[0].state = ClusterState()
+        pair.cluster.state = ClusterState()
         await pair.start()
         await pair.events.add("c1", await pair.receive(*pair.outbox))
         await pair.advance(10)
@@ -262,7 +262,7 @@ async def test_each_event_of_the_survivor_is_sent_and_stored_once(pair: Pair) ->
     ]
     logged = [e for to, message in pair.sent if to == "log" for item in message.incidents for e in item.events]
     stored = [item.event for item in await pair.events.find(MATCH_ALL, ALL_TIME, 100)]
-    live = pair.clusters[0].state.take_unsent_changes(SentRevisions(), lambda group: True)
+    live = pair.cluster.state.take_unsent_changes(SentRevisions(), lambda group: True)
     assert live is not None
     for events in (logged, stored, live.events):
         assert sorted(item.id for item in events if item.id) == [item.id for item in pair.outbox]
@@ -275,7 +275,7 @@ async def test_takeover_is_one_failover_in_the_history_before_and_after_the_retu
     (move,) = await pair.list_moves()
     assert (move.kind, move.source, move.target, move.cause) == ("failover", "n2", "n1", "n2 failed: no response")
     assert await pair.list_interruptions() == [(pytest.approx(7, abs=1), move.cause)]
-    assert pair.clusters[0].state.groups()[0].last_failover.cause == move.cause
+    assert pair.cluster.state.groups()[0].last_failover.cause == move.cause
     await pair.advance(20)
     await pair.observe("GroupInterrupted", 2)
     await pair.advance(4)
@@ -289,7 +289,7 @@ async def test_takeover_is_one_failover_in_the_history_before_and_after_the_retu
 @pytest.mark.parametrize(("end", "planned"), [("GroupRestored", [True]), ("GroupFailed", [True, False])])
 async def test_requested_restart_is_planned_unless_it_fails(pair: Pair, end: str, planned: list[bool]) -> None:
     async def list_planned() -> list[bool]:
-        span = TimeSpan(0, pair.clusters[0].outages.observed_until)
+        span = TimeSpan(0, pair.cluster.outages.observed_until)
         found = await GroupHistory(pair.events, pair.outages).interruptions("c1", "web", span, True, 0)
         return [item.planned for item in found[1:]]
 
@@ -323,9 +323,9 @@ async def test_reboot_of_the_survivor_has_its_own_row(pair: Pair) -> None:
     await pair.begin()
     await pair.take_over()
     await pair.advance(20)
-    pair.clusters[0].error = "no server responds"
+    pair.cluster.error = "no server responds"
     await pair.advance(20)
-    pair.clusters[0].error = ""
+    pair.cluster.error = ""
     pair.show_survivor("Running", active="n1", held_by="n1", held_for={"seconds": 1})
     await pair.advance(10)
     rows = [(move.kind, move.outage.seconds) for move in await pair.list_moves()]
@@ -337,15 +337,15 @@ async def test_orderly_reboot_of_the_survivor_leaves_no_unplanned_remainder(pair
     await pair.take_over()
     await pair.advance(20)
     await pair.observe("GroupStopped", 2)
-    pair.clusters[0].error = "no server responds"
+    pair.cluster.error = "no server responds"
     await pair.advance(17)
     await pair.observe("RestartOnNode", 2)
     await pair.advance(3)
     await pair.observe("GroupRunning", 2)
-    pair.clusters[0].error = ""
+    pair.cluster.error = ""
     pair.show_survivor("Running", active="n1", held_by="n1", held_for={"nanos": 980_000_000})
     await pair.advance(1)
-    pair.clusters[0].status.groups[0].held_for.seconds = 10
+    pair.cluster.status.groups[0].held_for.seconds = 10
     await pair.advance(10)
     assert [round(seconds) for seconds, _ in await pair.list_interruptions()][1:] == [20]
 
@@ -355,12 +355,12 @@ async def test_takeover_that_is_repeated_after_a_reboot_does_not_replace_the_fai
     await pair.take_over()
     before = await pair.list_interruptions()
     await pair.advance(20)
-    pair.clusters[0].error = "no server responds"
+    pair.cluster.error = "no server responds"
     await pair.advance(17)
     await pair.observe("RestartOnNode", 2)
     await pair.advance(3)
     await pair.observe("GroupRunning", 2)
-    pair.clusters[0].error = ""
+    pair.cluster.error = ""
     pair.show_survivor("Running", active="n1", held_by="n1", held_for={})
     await pair.advance(10)
     await pair.bring_back()

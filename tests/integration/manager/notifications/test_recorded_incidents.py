@@ -62,7 +62,7 @@ async def _store(replay: Replay, epoch: int, *reasons: str) -> None:
         item = event(reason, replay.now)
         item.epoch = epoch
         item.metadata.created.CopyFrom(item.time)
-        await replay.events.add(replay.clusters[0].id, [item])
+        await replay.events.add(replay.cluster.id, [item])
 
 
 async def _moves(replay: Replay) -> list[pb.Move]:
@@ -134,7 +134,7 @@ async def _begin_long_resync(replay: Replay, kind: str) -> None:
     await replay.load("witness-power-loss")
     await replay.play(without="RedundancyBack")
     await replay.publish(event("RedundancyBack", replay.now, "web"))
-    cluster = replay.clusters[0]
+    cluster = replay.cluster
     shop = next(view for view in cluster.status.groups if view.name == "shop")
     resource = shop.resources.add(kind=kind, name="disk")
     if kind == "ReplicatedVolume":
@@ -303,7 +303,7 @@ async def test_outage_that_is_too_short_for_an_alert_is_in_the_history(
     replay: Replay, is_restarted: bool, seconds: list[int]
 ) -> None:
     await replay.start()
-    cluster = replay.clusters[0]
+    cluster = replay.cluster
     for status in (with_majority(), without_majority("n2")):
         cluster.status = status
         await replay.advance(5)
@@ -319,7 +319,7 @@ async def test_outage_that_is_too_short_for_an_alert_is_in_the_history(
 @pytest.mark.parametrize("is_observed", [True, False], ids=["blackout", "restart of the manager"])
 async def test_move_that_spans_a_gap_has_one_row(replay: Replay, is_observed: bool) -> None:
     await replay.start()
-    cluster = replay.clusters[0]
+    cluster = replay.cluster
     cluster.status = with_majority(epoch=2, phase="FailingOver")
     await _store(replay, 2, "FailoverStarted")
     await replay.advance(20)

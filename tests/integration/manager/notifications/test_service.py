@@ -36,7 +36,7 @@ def anyio_backend() -> str:
 async def harness(database: Database, tmp_path: Path) -> NotificationHarness:
     result = NotificationHarness(database, tmp_path)
     await result.start()
-    result.clusters[0].set_groups(api.GroupView(name="web"), api.GroupView(name="db"))
+    result.cluster.set_groups(api.GroupView(name="web"), api.GroupView(name="db"))
     return result
 
 
@@ -45,17 +45,12 @@ def service(harness: NotificationHarness) -> Notifications:
     async def can_operate(requester: Requester, cluster: str, group: str) -> bool:
         return (requester.name, cluster, group) == ("kim", "c1", "web")
 
-    class FakeClusters(list):  # type: ignore[type-arg]
-        def find(self, key: str) -> object:
-            return next(cluster for cluster in self if cluster.id == key)
-
     class FakeAuditLog:
         async def audit(self, user: str, action: str, address: str) -> None:
             assert SECRET not in action
 
-    clusters = FakeClusters(harness.clusters)
     return Notifications(
-        harness.dispatcher, clusters, FakeAuditLog(), lambda requester: lambda cluster, news: True, can_operate
+        harness.dispatcher, harness.clusters, FakeAuditLog(), lambda requester: lambda cluster, news: True, can_operate
     )  # type: ignore[arg-type]
 
 

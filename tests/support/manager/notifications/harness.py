@@ -1,13 +1,19 @@
-"""A harness that runs the notification dispatcher in virtual time, with fake clusters and a recording sender."""
+"""A harness that runs the notification dispatcher in virtual time, with scripted statuses and a recording sender."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from copy import deepcopy
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
-from hasys.manager.cluster_state import ClusterState
+from hasys.manager import cluster_registry
+from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.database import Database
 from hasys.manager.notifications.channels import SendError
 from hasys.manager.notifications.contacts import SecretCipher
@@ -19,33 +25,51 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 from tests.support.manager.notifications.event_builders import MONDAY
+from tests.support.manager.registry import Registry, write_credentials
 
 NOON = MONDAY + 12 * 3600
 
 
-@dataclass(eq=False)
-class FakeCluster:
-    """The part of a watched cluster that the dispatcher uses."""
+class ScriptedCluster(WatchedCluster):
+    """The watched cluster ``c1`` on the harness's clocks. The test supplies the statuses that its stream delivers."""
 
-    id: str = "c1"
-    name: str = "factory"
-    clock_skew: float = 0.0
-    error: str = ""
-    """The reason why the cluster is unreachable. While this is empty, every step delivers ``status``."""
-    state: ClusterState = field(default_factory=ClusterState)
-    outages: OutageTracker = field(default_factory=lambda: OutageTracker(0.0, 0.0))
-    status: api.StatusResponse = field(default_factory=lambda: api.StatusResponse(cluster=api.ClusterView(quorum=True)))
+    def __init__(self, clock: Callable[[], float], monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        with self._at(monotonic()), TemporaryDirectory() as directory:
+            super().__init__(write_credentials(Path(directory) / "c1", "factory"), clock, lambda: None, [])
+        self.status = api.StatusResponse(cluster=api.ClusterView(quorum=True))
+        """What every step delivers, unless ``error`` says why the cluster is unreachable."""
+        self.ahead = 0.0
+        """The seconds by which the clock of the cluster is ahead of the manager's."""
+
+    @staticmethod
+    def _at(monotonic: float) -> AbstractContextManager[object]:
+        return patch.object(cluster_registry, "time", SimpleNamespace(monotonic=lambda: monotonic))
+
+    @property
+    def leader_time(self) -> float | None:
+        with self._at(self._monotonic()):
+            return super().leader_time
+
+    def restart(self) -> None:
+        """Forget the observed outages and the time of the leader."""
+        self.outages = OutageTracker(self._monotonic(), self._clock() - self._monotonic())
+        self._leader_offset = None
+
+    def deliver(self, status: api.StatusResponse, monotonic: float) -> None:
+        with self._at(monotonic):
+            self._on_status(status)
 
     def set_groups(self, *groups: api.GroupView) -> None:
         self.status = api.StatusResponse(cluster=api.ClusterView(quorum=True), groups=groups)
-        self.state.apply_status(self.status)
+        self.step()
 
-    def step(self, now: float) -> None:
-        if self.error:
-            self.outages.tick(now)
-        else:
-            self.outages.observe(self.status, now)
-            self.state.apply_status(self.status)
+    def step(self) -> None:
+        if not self.error:
+            status = deepcopy(self.status)
+            status.cluster.time.FromMicroseconds(round((self._clock() + self.ahead) * 1e6))
+            self.deliver(status, self._monotonic())
+        self.outages.tick(self._monotonic())
 
 
 def mail_contact(contact_id: str = "kim", **overrides: object) -> pb.Contact:
@@ -61,7 +85,9 @@ class NotificationHarness:
     def __init__(self, database: Database, directory: Path) -> None:
         self.now = NOON
         self.monotonic = 1000.0
-        self.clusters = [FakeCluster()]
+        self.cluster = ScriptedCluster(lambda: self.now, lambda: self.monotonic)
+        self.clusters = Registry(directory, lambda: self.now)
+        self.clusters.put(self.cluster)
         self.sent: list[tuple[str, Message]] = []
         self.send_error = ""
         """If not empty, every send fails with this error."""
@@ -70,11 +96,10 @@ class NotificationHarness:
 
     async def start(self) -> None:
         """Start the dispatcher. Calling this again simulates a restart after a crash: all in-memory state is lost."""
-        for cluster in self.clusters:
-            cluster.outages = OutageTracker(self.monotonic, self.now - self.monotonic)
+        self.cluster.restart()
         self.store = NotificationState(self.database, SecretCipher(self._directory / "key"))
         await self.store.load()
-        self.dispatcher = Dispatcher(self.store, self.clusters, lambda: self.now, lambda: self.monotonic, self._send)  # type: ignore[arg-type]
+        self.dispatcher = Dispatcher(self.store, self.clusters, lambda: self.now, lambda: self.monotonic, self._send)
 
     async def _send(self, contact: pb.Contact, message: Message) -> str:
         if self.send_error:
@@ -83,13 +108,13 @@ class NotificationHarness:
         return "250 OK"
 
     async def publish(self, *events: objects.Event) -> None:
-        """Deliver events from the first cluster to the dispatcher."""
-        await self.dispatcher.on_events(self.clusters[0], events)  # type: ignore[arg-type]
+        """Deliver events from the cluster to the dispatcher."""
+        await self.dispatcher.on_events(self.cluster, events)
 
     async def receive(self, *events: objects.Event) -> list[objects.Event]:
-        """Deliver events through the state of the first cluster, and return those that it has passed on."""
+        """Deliver events through the state of the cluster, and return those that it has passed on."""
         changes = [api.Change(object=objects.Object(event=event)) for event in events]
-        await self.publish(*(passed := self.clusters[0].state.apply_object_changes(changes)))
+        await self.publish(*(passed := self.cluster.state.apply_object_changes(changes)))
         return passed
 
     async def advance(self, seconds: float, step: float = 1.0) -> None:
@@ -97,8 +122,7 @@ class NotificationHarness:
         for _ in range(int(seconds / step)):
             self.now += step
             self.monotonic += step
-            for cluster in self.clusters:
-                cluster.step(self.monotonic)
+            self.cluster.step()
             await self.dispatcher.run_once()
             await self.dispatcher.wait_idle()
 

@@ -15,9 +15,7 @@ from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.recorder import EventRecorder
 from hasys.manager.history.retention_period_setting import RetentionPolicy
-from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.outage_store import OutageLog
-from hasys.manager.outages.tracker import Reachability
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -32,7 +30,7 @@ class Replay(NotificationHarness):
     def __init__(self, database: Database, directory: Path) -> None:
         super().__init__(database, directory)
         self.events = EventStore(database)
-        self.outages = OutageLog(database, self.clusters)  # type: ignore[arg-type]
+        self.outages = OutageLog(database, self.clusters)
         self.arrivals: dict[str, float] = {}
         """When the first event of each reason arrived."""
         self._records: deque[dict[str, Any]] = deque()
@@ -61,8 +59,8 @@ class Replay(NotificationHarness):
                 events = [ParseDict(item, objects.Event()) for item in record["events"] if item["reason"] != without]
                 self.arrivals = {event.reason: self.now for event in events} | self.arrivals
                 await self.publish(*events)
-                await self.events.add(self.clusters[0].id, events)
-            self.clusters[0].outages.tick(self.now)
+                await self.events.add(self.cluster.id, events)
+            self.cluster.outages.tick(self.now)
             await self.dispatcher.run_once()
             await self.dispatcher.wait_idle()
 
@@ -72,15 +70,9 @@ class Replay(NotificationHarness):
         self.now = self.monotonic = self.began + until
         self._records = deque(item for item in self._records if "events" in item or item["at"] > self.now)
         await self.start()
-        self.outages.restore_tracker(self.clusters[0])  # type: ignore[arg-type]
+        self.outages.restore_tracker(self.cluster)
 
     def _observe(self, status: api.StatusResponse, now: float) -> None:
-        cluster = self.clusters[0]
-        if cluster.outages.is_status_outdated(status, now):
-            return
-        cluster.status = status
-        cluster.outages.observe(status, now)
-        if status.cluster.quorum:
-            cluster.state.apply_status(status)
-        elif cluster.outages.reachability is not Reachability.MAJORITY:
-            cluster.state.apply_status(merge_responses(cluster.outages.recent_responses()))
+        if not self.cluster.outages.is_status_outdated(status, now):
+            self.cluster.status = status
+        self.cluster.deliver(status, now)
