@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from hasys.api.schema.kinds import Ref
 from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.node_steps.base import parse_command
 from hasys.api.schema.prose_fields import set_prose
@@ -42,6 +43,9 @@ from hasys.store.survivor import Prospect
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
+from tests.support.workflows.cluster import group_manifest, manifest, web_manifests
+from tests.support.workflows.connection import Connection
+from tests.support.workflows.store import Store
 
 
 def reason(code: str, **arguments: str) -> str:
@@ -298,15 +302,24 @@ def test_member_that_refuses_the_certificate_is_not_said_to_be_off() -> None:
     assert not has_message(" ".join(plan.findings), "recover.no_majority")
 
 
+async def client_of(*objects: pb.Object) -> Connection:
+    """Return the client of a store that has these objects, and the statuses of its OCF resources."""
+    store = Store()
+    await store.client.apply(objects)
+    for resource in (obj.ocf_resource for obj in objects if obj.HasField("ocf_resource")):
+        store.set_status(Ref("OcfResource", "web", resource.metadata.name), copies=resource.status.copies)
+    return store.client
+
+
 def test_held_instance_is_found_and_its_node_is_asked_to_skip_the_quarantine(monkeypatch: pytest.MonkeyPatch) -> None:
     status, error = cluster("Running").status, "no space"
     assert status is not None
-    obj = pb.Object(ocf_resource={"metadata": {"group": "web", "name": "server"}})
+    obj = manifest("OcfResource", "server", "web", agent="ocf:pacemaker:Stateful", promotable=True)
     set_prose(obj.ocf_resource.status.copies["n2"], message=error)
     obj.ocf_resource.status.copies["n2"].held_for_quarantine = True
     set_prose(obj.ocf_resource.status.copies["n1"], message="another error")
     set_prose(status.groups[0].resources.add(kind="OcfResource"), message=error)
-    client, call_step = Mock(list=AsyncMock(return_value=Mock(objects=[obj]))), AsyncMock()
+    client, call_step = asyncio.run(client_of(group_manifest("web"), obj)), AsyncMock()
     assert asyncio.run(observation._find_held_instances(client, status)) == {("web", "n2"): error}
     monkeypatch.setattr(command, "call_step", call_step)
     monkeypatch.setattr(command, "run_with_client", lambda work: asyncio.run(work(client)))
@@ -405,9 +418,7 @@ def test_only_a_server_next_to_the_lost_node_can_probe_it(
     assert situation.status is not None
     situation.status.nodes.add(name="dr1", site="dr", state="Ready")
     situation.status.groups[0].nodes["dr1"] = ""
-    client = Mock(
-        list=AsyncMock(return_value=api.ListResponse(objects=[{"virtual_ip": {"metadata": {"group": "web"}}}]))
-    )
+    client = asyncio.run(client_of(*web_manifests()))
     monkeypatch.setattr(addresses, "find_other_holders", lambda *_: {})
     config: Any = SimpleNamespace(name=member, me=None) if member else None
     observed = asyncio.run(observation._probe_addresses(situation, client, config))
