@@ -8,14 +8,15 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from hasys.api.schema.kinds import Ref
 from hasys.api.schema.node_steps import volume_steps
 from hasys.model.errors import Refused
-from hasys.v1 import api_pb2 as api
 from hasys.workflows import replica_progress
 from hasys.workflows.node_calls import CallUnfinished
 from hasys.workflows.volumes import repair
 from tests.support.cli import virtual_time
 from tests.support.messages import has_message, pattern
+from tests.support.workflows.cluster import Simulation, group_manifest, manifest
 
 pytestmark = pytest.mark.anyio
 
@@ -24,17 +25,20 @@ pytestmark = pytest.mark.anyio
     ("timeout", "done", "calls"),
     [(None, [1, 2, 3, 3], [3600] * 4), (5400, [1], [3600, 1800]), (60, [], [60])],
 )
-async def test_directory_comparison_is_awaited_until_it_stalls_or_its_timeout_ends(
-    timeout: float | None, done: list[int], calls: list[int], monkeypatch: pytest.MonkeyPatch
+def test_directory_comparison_is_awaited_until_it_stalls_or_its_timeout_ends(
+    simulation: Simulation, timeout: float | None, done: list[int], calls: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(replica_progress, "call_step", call := AsyncMock(side_effect=CallUnfinished("n1", "")))
-    cluster = AsyncMock()
-    cluster.status.side_effect = [
-        api.StatusResponse(groups=[{"resources": [{"copies": [{"verification": {"bytes_done": size}}]}]}])
-        for size in done
-    ]
+    simulation.apply(group_manifest("shop"), manifest("ReplicatedDirectory", "files", "shop", path="/srv/shop"))
+    sizes = iter(done)
+
+    def verify_some_more(*_: object, **__: object) -> None:
+        with simulation.agents.editing(Ref("ReplicatedDirectory", "shop", "files")) as status:
+            status.copies["n1"].directory.others["n2"].verification.bytes_done = next(sizes, 0)
+        raise CallUnfinished("n1", "")
+
+    monkeypatch.setattr(replica_progress, "call_step", call := AsyncMock(side_effect=verify_some_more))
     with pytest.raises(CallUnfinished):
-        await replica_progress.compare_replicas(cluster, "shop", "n1", "", timeout)
+        simulation.run(replica_progress.compare_replicas(simulation.client, "shop", "n1", "", timeout))
     assert [made.kwargs["timeout"] for made in call.call_args_list] == calls
 
 
