@@ -166,7 +166,7 @@ deep: test-setup  ## suite: the tests marked deep: restarts, upgrades, systemd, 
 	@sh tools/postgresql.sh 17
 	@sh tools/minio.sh
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node \
-		tests/integration/postgresql $(ARGS)
+		tests/integration/postgresql tests/integration/backups tests/integration/protect $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 
 long: test-setup  ## suite: the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)

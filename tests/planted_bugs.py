@@ -283,7 +283,7 @@ PAST_FAULTS = {
             "features/backups/mariadb/server.py",
             '_find_in_file(_SKIPPED_ROW, work / "server.log") - memory_tables:',
             'not memory_tables and _find_in_file(_SKIPPED_ROW, work / "server.log"):',
-            "integration/drill/kernel/test_mariadb_replay.py::test_memory_table_excuses_no_row_of_another_table",
+            "integration/drills/kernel/test_mariadb_replay.py::test_memory_table_excuses_no_row_of_another_table",
         ),
     ),
     "failed-disk-counts": Fault(
