@@ -7,7 +7,7 @@ import json
 import re
 import shlex
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -452,7 +452,7 @@ def test_notice_appears_for_a_group_that_does_not_exist_until_it_is_cancelled() 
 
 def test_running_command_writes_nothing_gets_no_remedy_and_excludes_another() -> None:
     with simulated_cluster() as cluster:
-        client = Process(cluster, lambda process: None)
+        client = cluster.connect()
         first = track_command(client, "db", "hasys protect", "hasys unprotect db")
         cluster.complete(first.__aenter__())
         stored = cluster.machine.cluster()
@@ -479,7 +479,7 @@ def test_installation_is_undone_on_a_standby_with_the_data_while_the_first_node_
 
 def test_suspended_command_ends_if_another_has_taken_over(monkeypatch: pytest.MonkeyPatch) -> None:
     async def command() -> None:
-        async with track_command(Process(cluster, lambda process: None), "db", "hasys protect", "hasys unprotect db"):
+        async with track_command(cluster.connect(), "db", "hasys protect", "hasys unprotect db"):
             await asyncio.sleep(10 * SILENCE_SECONDS)
 
     monkeypatch.setattr("hasys.workflows.tracking.HEARTBEAT_SECONDS", 2 * SILENCE_SECONDS)
@@ -686,7 +686,7 @@ def test_invitation_discards_a_proof_unless_it_has_failed(outcome: str, kept: li
         cluster.sleep(30)
         cluster.patch.setattr(cluster.engine, "status", lambda: replace(status(), connected=("n1", "n3", "w")))
         cluster.patch.setattr(cluster.engine, "live_voters", lambda: frozenset(("n1", "n3", "w")))
-        cluster.patch.setattr(cluster_connection, "connect", lambda: Process(cluster, lambda _: None))
+        cluster.patch.setattr(cluster_connection, "connect", cluster.connect)
         cluster.patch.setattr(member, "_prepare_new_member", lambda new, *_: SimpleNamespace(member=new))
         cluster.patch.setattr(member, "_create_member_dir", lambda *_: Path("new"))
         cluster.complete(member.recreate_member_dir("n2"))
@@ -726,18 +726,17 @@ def test_abandoned_replacement_ends_with_the_membership() -> None:
 def test_rollback_gives_the_jobs_back_after_a_slow_step_has_taken_them() -> None:
     ended: list[str] = []
 
-    async def execute_slowly(name: str, spec: Any) -> None:
-        await asyncio.sleep(5 * ("take-jobs" in spec.command))
-        await execute(name, spec)
-        ended.extend({"take-jobs", "hand-back"}.intersection(spec.command))
+    async def run_slowly(node: str, command: Sequence[str]) -> None:
+        await asyncio.sleep(5 * ("take-jobs" in command))
+        ended.extend({"take-jobs", "hand-back"}.intersection(command))
 
     def after_step(process: Process) -> None:
         if "take-jobs" in str(process.steps[-1]):
             process.send_signal(signal.SIGTERM)
 
     with prepared(Scenario("")) as cluster:
-        execute, plan = cluster.nodes._execute, JobPlan((Job("dump.timer", "daily", "root", "dump", ""),))
-        cluster.patch.setattr(cluster.nodes, "_execute", execute_slowly)
+        plan = JobPlan((Job("dump.timer", "daily", "root", "dump", ""),))
+        cluster.nodes.run_command = run_slowly
         cluster.patch.setattr(
             "hasys.features.protect.workflow.protect.hold_jobs", lambda *args: hold_jobs(*args[:3], plan)
         )

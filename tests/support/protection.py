@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
@@ -21,6 +21,7 @@ from hasys.model.preparation import Progress
 from hasys.util import grpc_event_loop
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
+from tests.support.cli.simulated_nodes import exited
 
 GROUP, UNIT, WORKER, DIRECTORY = "db", "mariadb.service", "worker.service", "/var/lib/mysql"
 TIMEOUT_SECONDS = 60.0
@@ -91,8 +92,7 @@ class ProtectionCluster:
         """A node and a part of a command line. Each entry makes one step fail."""
         self.broken_nodes: set[str] = set()
         """The nodes on which the service starts, but fails the check of the proof."""
-        self._cluster, self._execute_step = cluster, cluster.nodes._execute
-        cluster.patch.setattr(cluster.nodes, "_execute", self._execute)
+        self._cluster, self.nodes.run_command = cluster, self._run_command
         first = self.nodes.servers["n1"]
         first.is_enabled = first.is_active = first.runs_worker = True
         self._monitors = cluster.loop.create_task(self._run_monitors())
@@ -144,23 +144,20 @@ class ProtectionCluster:
     def _list_proofs(self) -> list[pb.Monitor]:
         return [obj.monitor for obj in self.machine.list("Monitor") if obj.monitor.spec.HasField("proof")]
 
-    async def _execute(self, name: str, spec: pb.OperationSpec) -> None:
-        line, call = shlex.join(spec.command), parse_command(spec.command)
-        result = pb.RunResult(outcome="exited", exited=True)
-        if fault := next((item for item in self.failing_steps if item[0] == spec.node and item[1] in line), None):
+    async def _run_command(self, node: str, command: Sequence[str]) -> pb.RunResult | None:
+        line, call = shlex.join(command), parse_command(command)
+        if fault := next((item for item in self.failing_steps if item[0] == node and item[1] in line), None):
             self.failing_steps.remove(fault)
-            result.exit_code, result.output = 1, "hasys: the disk is full"
-        elif call is not None and call.step in _PREPARATION_REPLIES:
-            result.output = call.step.reply.write(_PREPARATION_REPLIES[call.step])
-        elif spec.command[:2] == ["hasys", "drill"]:
+            return exited(1, "hasys: the disk is full")
+        if call is not None and call.step in _PREPARATION_REPLIES:
+            return exited(output=call.step.reply.write(_PREPARATION_REPLIES[call.step]))
+        if command[:2] == ["hasys", "drill"]:
             await asyncio.sleep(3)
-            self._record_proof(spec.node)
+            self._record_proof(node)
             with self.nodes.editing(Ref("Group", "", GROUP)) as status:
                 status.drill.began.seconds += 1
-        else:
-            await self._execute_step(name, spec)
-            return
-        self.nodes._report(name, result)
+            return exited()
+        return None
 
     async def _run_monitors(self) -> None:
         """Check the Active once after each start. On a node other than n1, the result is a proof."""

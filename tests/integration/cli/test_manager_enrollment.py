@@ -14,7 +14,7 @@ import pytest
 from google.protobuf.message import Message
 
 from hasys.api.client import join_manager, load_context
-from hasys.api.schema.kinds import KINDS, Ref
+from hasys.api.schema.kinds import KINDS
 from hasys.cli import manager_rights
 from hasys.config import Member
 from hasys.manager.data_directory import DataDirectory
@@ -43,11 +43,6 @@ def upgraded_cluster() -> Iterator[SimulatedCluster]:
         cluster.patch.setattr("hasys.cli.cluster_connection.connect", cluster.connect)
         cluster.patch.setattr("hasys.cli.cluster_connection.grpc_event_loop", SimpleNamespace(run=cluster.complete))
         yield cluster
-
-
-def set_level(cluster: SimulatedCluster, level: int) -> None:
-    with cluster.nodes.editing(Ref("Cluster", "", "demo")) as status:
-        status.level = level
 
 
 def invite_manager(joinable: JoinableCluster, *args: str) -> str:
@@ -119,7 +114,7 @@ def test_unnamed_managers_get_unique_names_and_can_be_listed_and_revoked(
 def test_manager_invited_during_upgrade_is_read_only_and_user_is_warned(
     upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
 ) -> None:
-    set_level(upgraded_cluster, KINDS["Manager"].level - 1)
+    upgraded_cluster.set_level(KINDS["Manager"].level - 1)
 
     def refuse_as_old_leader(request: Message) -> None:
         if isinstance(request, api.ListRequest) and request.kind == "Manager":
@@ -192,7 +187,7 @@ def test_ceiling_admin_needs_consent_and_an_upgraded_cluster(
     upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
 ) -> None:
     assert has_message(joinable.run("manager", "invite", "--ceiling", "admin").output, "cli_manager.admin_needs_yes")
-    set_level(upgraded_cluster, ADMIN_CEILING - 1)
+    upgraded_cluster.set_level(ADMIN_CEILING - 1)
     result = joinable.run("manager", "invite", "--ceiling", "admin", "--yes")
     assert has_message(result.output, "cluster_level.unsupported")
     assert upgraded_cluster.names("Manager") == []

@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import click
 import pytest
@@ -25,6 +26,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import group_manifest, manifest_of
 from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_nodes import exited
 from tests.support.cli.simulated_volumes import VolumeSteps, respond_ready
 from tests.support.messages import english, has_message, pattern
 
@@ -66,7 +68,7 @@ def test_missing_package_is_found_before_the_remaining_prompts(
         asked.append(parameter.name)
         return default
 
-    simulated.nodes.run_command = lambda node, command: pb.RunResult(outcome="exit status 1", exited=True, exit_code=1)
+    simulated.nodes.run_command = AsyncMock(return_value=exited(1))
     monkeypatch.setattr("hasys.cli.commands.module.parameters.can_prompt", lambda: True)
     monkeypatch.setattr("hasys.cli.commands.module.parameters.prompt_value", prompt_value)
     result = hasys("module", "install", module)

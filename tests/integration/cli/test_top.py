@@ -56,9 +56,9 @@ Tab: next table   Enter: details   Escape: back
 
 
 @pytest.fixture
-async def example(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SimulatedCluster]:
+async def example() -> AsyncIterator[SimulatedCluster]:
     """Return an idle cluster with the example's objects and status. It uses the real clock, as Textual does."""
-    cluster = SimulatedCluster(monkeypatch, PAIR_AND_WITNESS, is_idle=True)
+    cluster = SimulatedCluster(PAIR_AND_WITNESS, is_idle=True)
     cluster.put(*example_objects())
     cluster.give_status(example_view())
     yield cluster
@@ -66,9 +66,9 @@ async def example(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SimulatedClu
 
 
 @pytest.fixture
-async def web(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[SimulatedCluster]:
+async def web() -> AsyncIterator[SimulatedCluster]:
     """Return a cluster that starts the group web on n1 and carries out operations."""
-    cluster = SimulatedCluster(monkeypatch, PAIR_AND_WITNESS)
+    cluster = SimulatedCluster(PAIR_AND_WITNESS)
     await cluster.connect().apply(load([("web.yaml", WEB_MANIFEST)]).objects)
     yield cluster
     await cluster.close()

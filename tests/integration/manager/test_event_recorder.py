@@ -46,7 +46,7 @@ def add_events(clusters: Registry, cluster: WatchedCluster, count: int = 1) -> l
     """Commit events, of which the n-th of the cluster happens n seconds after ``T0``. Return them as stored."""
     store = clusters.stores[cluster.id]
     before = len(store.machine.list("Event"))
-    store.record(*(event(number, at=number) for number in range(before + 1, before + count + 1)))
+    store.put(*(event(number, at=number) for number in range(before + 1, before + count + 1)))
     return [obj.event for obj in store.machine.list("Event")[before:]]
 
 
@@ -79,9 +79,9 @@ async def test_events_are_written_later_without_gap_when_database_is_locked(
     await recorder.catch_up()
     assert await stored_numbers(database) == [1, 2]
     other.execute("ROLLBACK")
-    cluster.client.error = Unreached("no server answers")
+    clusters.stores["a"].fail_requests(Unreached("no server answers"))
     await recorder.catch_up()
-    cluster.client.error = None
+    clusters.stores["a"].stop_failing_requests()
     await recorder.catch_up()
     await recorder.on_events(cluster, add_events(clusters, cluster))
     assert await stored_numbers(database) == [1, 2, 3, 4, 5, 6, 7]

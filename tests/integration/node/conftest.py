@@ -1,4 +1,3 @@
-"""Use the fixtures of the CLI tests, and the simulated cluster."""
+"""Use the fixtures of the CLI tests."""
 
 from tests.support.cli.fixtures import *  # noqa: F403
-from tests.support.workflows.cluster import *  # noqa: F403

@@ -20,7 +20,6 @@ import pytest
 
 from hasys.api.client import load_context
 from hasys.api.join import certificate_channel as channel
-from hasys.api.schema.kinds import Ref
 from hasys.api.schema.user_roles import Role
 from hasys.api.server.call_context import CommandWriter, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
@@ -47,8 +46,8 @@ from hasys.workflows.manager_enrollment import manager_object
 from tests.chaos.cluster import random_subnet
 from tests.support.aged_certificates import days_left, set_days_left
 from tests.support.cli.fixtures import Run
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message, pattern
-from tests.support.workflows.store import Store
 
 NAMES = ("n1", "n2", "w")
 
@@ -70,7 +69,7 @@ class Members:
         self.silent: set[str] = set()
         self.absent_state = "Silent"
         self.managers: list[pb.Object] = []
-        self._store: Store | None = None
+        self._store: SimulatedCluster | None = None
         self.listeners = {n: socket.create_server((m.addresses[0], m.raft_port)) for n, m in self.listed.items()}
         for name in NAMES:
             threading.Thread(target=self._serve, args=(name,), daemon=True).start()
@@ -99,9 +98,9 @@ class Members:
         asyncio.run(run())
         return "\n".join(lines)
 
-    async def _prepare_store(self) -> Store:
+    async def _prepare_store(self) -> SimulatedCluster:
         """Return the cluster's store. n1 leads it, and sees the members as the test has described them."""
-        store = self._store = self._store or Store()
+        store = self._store = self._store or SimulatedCluster(is_idle=True)
         engine, heard = store.engine, frozenset(self.listed.keys() - self.silent)
         engine.stores, engine.live_voters = tuple(self.listed.values()), lambda: heard
         engine.status = lambda: replace(type(engine).status(engine), connected=tuple(heard))
@@ -110,8 +109,7 @@ class Members:
         (registry := MemberRegistry(*parts)).refresh()
         service = MaintenanceService(*parts, registry, CommandWriter(store.engine, "n1"), lambda: None)
         store.methods.update((method.path, method) for method in service_methods(service, "Maintenance"))
-        with store.nodes.editing(Ref("Cluster", "", "demo")) as status:
-            status.level = self.level
+        store.set_level(self.level)
         if self.managers:
             await store.client.apply(self.managers)
         return store

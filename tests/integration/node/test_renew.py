@@ -16,7 +16,6 @@ from unittest.mock import Mock
 import click
 import pytest
 
-from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard import agent_restart
@@ -35,9 +34,8 @@ from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.cli.fixtures import Run
+from tests.support.cli.simulated_cluster import Process, SimulatedCluster
 from tests.support.messages import english, has_message, pattern
-from tests.support.workflows.connection import Connection
-from tests.support.workflows.store import Store
 
 
 def _status(**states: str) -> api.StatusResponse:
@@ -294,9 +292,9 @@ def test_remove_deletes_all_units_of_this_installation(
 def test_version_that_cannot_read_the_data_is_refused(
     hasys: Run, unit_dir: Path, monkeypatch: pytest.MonkeyPatch, level: int, exit_code: int
 ) -> None:
-    def connect(_context: object) -> Connection:
-        store = Store()
-        store.set_status(Ref("Cluster", "", "demo"), level=3)
+    def connect(_context: object) -> Process:
+        store = SimulatedCluster(is_idle=True)
+        store.set_level(3)
         return store.client
 
     monkeypatch.setattr("hasys.api.client.Client", connect)

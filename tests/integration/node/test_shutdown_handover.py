@@ -18,8 +18,9 @@ from hasys.node.supervision import shutdown_drain
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_systemctl import FakeSystemctl
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import english, has_message, pattern
-from tests.support.workflows.cluster import Simulation, web_manifests
+from tests.support.workflows.manifests import web_manifests
 
 
 def hand_over(config: NodeConfig) -> None:
@@ -27,13 +28,13 @@ def hand_over(config: NodeConfig) -> None:
 
 
 @pytest.fixture
-def local_cluster(cluster_dir: Path, simulation: Simulation, monkeypatch: pytest.MonkeyPatch) -> Simulation:
+def local_cluster(cluster_dir: Path, simulation: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
     monkeypatch.setattr(shutdown_drain, "_create_client", lambda _config: simulation.client)
     return simulation
 
 
 def test_handover_drains_node_and_waits_for_completion(
-    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+    local_cluster: SimulatedCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     local_cluster.apply(*web_manifests())
     hand_over(load(cluster_dir / "n1"))
@@ -44,7 +45,7 @@ def test_handover_drains_node_and_waits_for_completion(
 
 
 def test_shutdown_job_timeout_is_extended_for_long_stop(
-    local_cluster: Simulation, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    local_cluster: SimulatedCluster, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
     local_cluster.apply(*web_manifests(failover={"stopTimeout": "3000s"}))
@@ -54,15 +55,15 @@ def test_shutdown_job_timeout_is_extended_for_long_stop(
 
 
 def test_group_that_is_moving_away_counts_as_local(
-    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+    local_cluster: SimulatedCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     local_cluster.apply(*web_manifests())
-    local_cluster.agents.hang()
-    local_cluster.run(local_cluster.admin.create_operation(pb.OperationSpec(type="Switchover", group="web")))
+    local_cluster.nodes.hang()
+    local_cluster.complete(local_cluster.admin.create_operation(pb.OperationSpec(type="Switchover", group="web")))
     local_cluster.sleep(1)
     assignment = local_cluster.group("web").status.assignment
     assert (assignment.node, assignment.previous_node) == ("n2", "n1")
-    local_cluster.loop.call_later(1, local_cluster.agents.resume)
+    local_cluster.loop.call_later(1, local_cluster.nodes.resume)
     hand_over(load(cluster_dir / "n1"))
     drain = local_cluster.operations()[-1]
     assert drain.status.state == "Succeeded"
@@ -70,7 +71,7 @@ def test_group_that_is_moving_away_counts_as_local(
 
 
 def test_node_without_groups_reports_that_and_is_still_drained(
-    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+    local_cluster: SimulatedCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     local_cluster.apply(*web_manifests())
     hand_over(load(cluster_dir / "n2"))
@@ -81,9 +82,9 @@ def test_node_without_groups_reports_that_and_is_still_drained(
 
 @pytest.mark.parametrize("reason", ["no server reached", "there is no majority"])
 def test_handover_gives_up_and_lets_node_stop_when_cluster_is_unavailable(
-    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str], reason: str
+    local_cluster: SimulatedCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str], reason: str
 ) -> None:
-    local_cluster.client.error = Unreached(reason)
+    local_cluster.fail_requests(Unreached(reason))
     hand_over(load(cluster_dir / "n1"))
     assert has_message(capsys.readouterr().err, "hand_over.failed", error=reason)
 
@@ -98,9 +99,9 @@ def script_guard(monkeypatch: pytest.MonkeyPatch, is_permitted: Callable[[], boo
 
 
 def test_node_without_majority_tries_to_drain_until_its_leases_have_ended(
-    local_cluster: Simulation, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
+    local_cluster: SimulatedCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    local_cluster.client.error = Unreached("no server reached")
+    local_cluster.fail_requests(Unreached("no server reached"))
     answers = [True, True, False, False]
     script_guard(monkeypatch, lambda: answers.pop(0))
     hand_over(load(cluster_dir / "n1"))
@@ -108,29 +109,32 @@ def test_node_without_majority_tries_to_drain_until_its_leases_have_ended(
 
 
 def test_drain_is_repeated_if_the_majority_returns_before_the_lease_ends(
-    local_cluster: Simulation, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
+    local_cluster: SimulatedCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     local_cluster.apply(*web_manifests())
-    local_cluster.client.error = Unreached("no server reached")
-    script_guard(monkeypatch, lambda: not setattr(local_cluster.client, "error", None))
+    local_cluster.fail_requests(Unreached("no server reached"))
+    script_guard(monkeypatch, lambda: not local_cluster.stop_failing_requests())
     hand_over(load(cluster_dir / "n1"))
     assert [drain.status.state for drain in local_cluster.operations()] == ["Succeeded"]
 
 
 def test_group_that_needs_no_majority_does_not_block_the_shutdown(
-    local_cluster: Simulation, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    local_cluster: SimulatedCluster,
+    cluster_dir: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
-    local_cluster.client.error = Unreached("no server reached")
+    local_cluster.fail_requests(Unreached("no server reached"))
     script_guard(monkeypatch, lambda: True)
     hand_over(load(cluster_dir / "n1"))
     assert has_message(capsys.readouterr().err, "hand_over.failed")
 
 
 def test_failed_drain_is_reported_with_its_reason(
-    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+    local_cluster: SimulatedCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     local_cluster.apply(*web_manifests())
-    local_cluster.agents.hang()
+    local_cluster.nodes.hang()
     undrain = local_cluster.admin.create_operation(pb.OperationSpec(type="Undrain", node="n1"))
     local_cluster.loop.call_later(1, local_cluster.loop.create_task, undrain)
     hand_over(load(cluster_dir / "n1"))
@@ -139,11 +143,14 @@ def test_failed_drain_is_reported_with_its_reason(
 
 
 def test_wait_is_bounded_by_stop_timeout_of_groups(
-    local_cluster: Simulation, cluster_dir: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    local_cluster: SimulatedCluster,
+    cluster_dir: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("hasys.node.supervision.shutdown_drain._TIMEOUT_MARGIN_SECONDS", 0.0)
     local_cluster.apply(*web_manifests(failover={"stopTimeout": "2s"}))
-    local_cluster.agents.hang()
+    local_cluster.nodes.hang()
     hand_over(load(cluster_dir / "n1"))
     assert has_message(
         capsys.readouterr().err,
@@ -162,7 +169,7 @@ def append_settings(directory: Path, text: str) -> Path:
 
 @proves("A22")
 def test_a22_common_stop_runs_after_handover_and_reports_exit_status(
-    local_cluster: Simulation, cluster_dir: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    local_cluster: SimulatedCluster, cluster_dir: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     marker = tmp_path / "stopped"
     hand_over(
@@ -175,9 +182,9 @@ def test_a22_common_stop_runs_after_handover_and_reports_exit_status(
 
 
 def test_slow_or_missing_common_stop_does_not_block_shutdown(
-    local_cluster: Simulation, cluster_dir: Path, capfd: pytest.CaptureFixture[str]
+    local_cluster: SimulatedCluster, cluster_dir: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    local_cluster.client.error = Unreached("no server reached")
+    local_cluster.fail_requests(Unreached("no server reached"))
     hand_over(load(append_settings(cluster_dir / "n1", "commonStop: {command: [sleep, '600'], timeout: 100ms}\n")))
     assert has_message(
         capfd.readouterr().err,

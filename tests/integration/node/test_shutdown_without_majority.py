@@ -17,11 +17,12 @@ from hasys.model.errors import HasysError, TimedOut
 from hasys.node.supervision import shutdown_drain, shutdown_stop
 from hasys.v1 import api_pb2 as api
 from tests.support.cli import virtual_time
-from tests.support.workflows.cluster import Simulation, web_manifests
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.workflows.manifests import web_manifests
 
 
 def shutdown_time(
-    simulation: Simulation,
+    simulation: SimulatedCluster,
     cluster_dir: Path,
     monkeypatch: pytest.MonkeyPatch,
     *,
@@ -31,7 +32,7 @@ def shutdown_time(
 ) -> float:
     """Return how long n1 waits for a drain that is stored and never ends."""
     simulation.apply(*web_manifests())
-    simulation.agents.hang()
+    simulation.nodes.hang()
     began = simulation.loop.time()
 
     def lose_majority(request: object) -> None:
@@ -45,7 +46,7 @@ def shutdown_time(
     async def read_leases(_config: object) -> list[float]:
         return [1.0] if virtual_time.now() - began < stop_seconds else []
 
-    simulation.client.after_call = lose_majority
+    simulation.after_request = lose_majority
     monkeypatch.setattr(shutdown_drain, "_read_remaining_leases", read_leases)
     monkeypatch.setattr("hasys.node.supervision.shutdown_drain._create_client", lambda _config: simulation.client)
     monkeypatch.setattr("hasys.node.supervision.shutdown_drain._extend_shutdown_timeout", lambda *_: None)
@@ -56,7 +57,7 @@ def shutdown_time(
             await shutdown_drain._drain_node(load(cluster_dir / "n1"), print)
         return virtual_time.now() - began
 
-    return simulation.run(shut_down())
+    return simulation.complete(shut_down())
 
 
 @pytest.mark.parametrize(
@@ -69,7 +70,7 @@ def shutdown_time(
 )
 def test_shutdown_waits_for_drain_only_while_it_has_majority_or_stops_groups(
     cluster_dir: Path,
-    simulation: Simulation,
+    simulation: SimulatedCluster,
     monkeypatch: pytest.MonkeyPatch,
     majority: bool,
     stop_seconds: float,
@@ -80,7 +81,7 @@ def test_shutdown_waits_for_drain_only_while_it_has_majority_or_stops_groups(
 
 
 def test_stop_that_an_older_agent_has_begun_gets_its_time(
-    cluster_dir: Path, simulation: Simulation, monkeypatch: pytest.MonkeyPatch
+    cluster_dir: Path, simulation: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     elapsed = shutdown_time(simulation, cluster_dir, monkeypatch, majority=False, stop_seconds=40.0, is_old=True)
     assert elapsed == pytest.approx(40.0, abs=1.0)
@@ -102,7 +103,11 @@ def test_groups_are_stopped_although_the_guard_answers_late(cluster_dir: Path, m
 
 @pytest.mark.parametrize(("owned_after", "expected"), [(2.0, 2.0), (math.inf, shutdown_drain.PEER_LOCK_SECONDS)])
 def test_node_with_an_arbiter_stays_until_its_peer_has_the_locks(
-    cluster_dir: Path, simulation: Simulation, monkeypatch: pytest.MonkeyPatch, owned_after: float, expected: float
+    cluster_dir: Path,
+    simulation: SimulatedCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    owned_after: float,
+    expected: float,
 ) -> None:
     """The peer's grants end with this node. A group that has no lock by then is frozen, and no lock thaws it."""
     simulation.apply(*web_manifests())
@@ -123,4 +128,4 @@ def test_node_with_an_arbiter_stays_until_its_peer_has_the_locks(
         await shutdown_drain._drain_node(replace(load(cluster_dir / "n1"), arbiter=Mock()), print)
         return virtual_time.now() - began
 
-    assert simulation.run(shut_down()) == pytest.approx(expected, abs=0.3)
+    assert simulation.complete(shut_down()) == pytest.approx(expected, abs=0.3)

@@ -1,3 +1,3 @@
 """Fixtures for the tests of the workflows."""
 
-from tests.support.workflows.cluster import *  # noqa: F403
+from tests.support.cli.fixtures import simulation  # noqa: F401

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -33,9 +33,10 @@ from hasys.workflows.installation.upgrade import OBJECTS_KEY
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 from hasys.workflows.volumes import module_volume_setup
 from tests import ROOT
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_nodes import exited
 from tests.support.messages import has_message, pattern
-from tests.support.workflows.agents import exited
-from tests.support.workflows.cluster import Simulation, manifest
+from tests.support.workflows.manifests import manifest
 
 VALUES = {
     "address": "192.0.2.9/24", "unit": "mariadb.service", "folder": "/var/lib/mysql", "socket": "/run/m.sock",
@@ -62,7 +63,7 @@ spec: {address: 192.0.2.10/24}
 class Servers:
     """The machines n1 and n2 of a simulated cluster, on which MariaDB is enabled and running."""
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: SimulatedCluster) -> None:
         self.simulation, self.client = simulation, simulation.client
         self.units = {node: {"enabled", "active"} for node in ("n1", "n2")}
         self.bind_address = {"n1": "0.0.0.0", "n2": "127.0.0.1"}
@@ -70,9 +71,8 @@ class Servers:
         self.monitor_errors: dict[str, str] = {}
         self.history: list[str] = []
         self.metadata_removals: list[str] = []
-        self.client.after_call = self._record
-        simulation.agents.run_program = lambda node, command: exited(*self._run(node, shlex.join(command)))
-        simulation.serve_nodes(
+        simulation.after_request, simulation.nodes.run_command = self._record, self._run_command
+        simulation.answer_diagnostic(
             "TryMonitor", lambda request: api.TryMonitorResponse(trouble=self.monitor_errors.get(request.node, ""))
         )
 
@@ -89,6 +89,9 @@ class Servers:
             self.history.append("apply")
         elif isinstance(request, api.CreateOperationRequest) and request.spec.type != pb.OperationSpec.Run:
             self.history.append(f"{pb.OperationSpec.Type.Name(request.spec.type)} {request.spec.node}".strip())
+
+    async def _run_command(self, node: str, command: Sequence[str]) -> pb.RunResult:
+        return exited(*self._run(node, shlex.join(command)))
 
     def _run(self, node: str, command: str) -> tuple[int, str]:
         unit = self.units[node]
@@ -114,19 +117,19 @@ class Servers:
 
 
 @pytest.fixture
-def servers(simulation: Simulation) -> Servers:
+def servers(simulation: SimulatedCluster) -> Servers:
     return Servers(simulation)
 
 
 def plan(servers: Servers, values: Mapping[str, str] = {}, *, is_upgrade: bool = False) -> modules.InstallPlan:
     module, values = builtin_modules()["mariadb"], {**VALUES, **values}
-    return servers.simulation.run(
+    return servers.simulation.complete(
         modules.plan_install(servers.client, module, "db", ["n1", "n2"], values, is_upgrade=is_upgrade)
     )
 
 
 def execute(servers: Servers, planned: modules.InstallPlan) -> None:
-    servers.simulation.run(modules.execute_install(servers.client, planned, TIMEOUT_SECONDS))
+    servers.simulation.complete(modules.execute_install(servers.client, planned, TIMEOUT_SECONDS))
 
 
 def install(servers: Servers, values: Mapping[str, str] = {}, *, is_upgrade: bool = False) -> None:
@@ -262,7 +265,7 @@ class VolumeInstall:
             self.fault = fault
             await modules.execute_install(self._servers.client, self._plan, TIMEOUT_SECONDS)
 
-        self._servers.simulation.run(install())
+        self._servers.simulation.complete(install())
 
 
 @pytest.mark.parametrize(
@@ -325,31 +328,31 @@ def test_final_copy_does_not_replace_what_a_service_that_was_started_by_hand_has
 def fail_in_directories(servers: Servers) -> None:
     """The group fails before any node has written to its directories."""
     for name in (DATA.name, CONFIG.name):
-        servers.simulation.agents.end_starts(name, "n1", "n2", state="Failed")
-    servers.simulation.agents.end_starts(SERVER.name, "n1", "n2", state="Stopped")
+        servers.simulation.nodes.end_starts(name, "n1", "n2", state="Failed")
+    servers.simulation.nodes.end_starts(SERVER.name, "n1", "n2", state="Stopped")
 
 
 def hang_after_failover(servers: Servers) -> None:
-    agents = servers.simulation.agents
-    agents.end_starts(SERVER.name, "n1", state="Failed")
-    agents.end_starts("db-ip", "n2", state="Starting")
-    agents.end_starts(SERVER.name, "n2", state="Stopped")
+    nodes = servers.simulation.nodes
+    nodes.end_starts(SERVER.name, "n1", state="Failed")
+    nodes.end_starts("db-ip", "n2", state="Starting")
+    nodes.end_starts(SERVER.name, "n2", state="Stopped")
 
 
 def fail_after_failover_while_n1_lags(servers: Servers) -> None:
-    servers.simulation.agents.lagging.add("n1")
-    servers.simulation.agents.end_starts(SERVER.name, "n1", "n2", state="Failed")
+    servers.simulation.nodes.lagging.add("n1")
+    servers.simulation.nodes.end_starts(SERVER.name, "n1", "n2", state="Failed")
 
 
 def interrupt_after_apply(servers: Servers) -> None:
     def interrupt(request: object) -> None:
         if isinstance(request, api.ApplyRequest) and not request.dry_run and (task := asyncio.current_task()):
-            servers.simulation.loop.call_later(1, task.cancel)
+            servers.simulation.after(1, task.cancel)
 
     for name in (DATA.name, CONFIG.name):
-        servers.simulation.agents.end_starts(name, "n1", state="Starting")
-    servers.simulation.agents.end_starts(SERVER.name, "n1", state="Stopped")
-    servers.client.after_call = interrupt
+        servers.simulation.nodes.end_starts(name, "n1", state="Starting")
+    servers.simulation.nodes.end_starts(SERVER.name, "n1", state="Stopped")
+    servers.simulation.after_request = interrupt
 
 
 @pytest.mark.parametrize(
@@ -376,7 +379,7 @@ def test_failed_group_is_deleted_and_the_service_runs_only_where_the_data_is_cur
 
 
 def test_database_that_is_still_recovering_at_the_timeout_is_left_alone(servers: Servers) -> None:
-    servers.simulation.agents.end_starts(SERVER.name, "n1", state="Starting")
+    servers.simulation.nodes.end_starts(SERVER.name, "n1", state="Starting")
     with pytest.raises(TimedOut):
         install(servers)
     assert (GROUP in servers.objects, any(servers.units.values()), servers.history) == (True, False, ["apply"])
@@ -455,7 +458,7 @@ def test_upgrade_starts_from_the_current_write_mode_and_can_change_it(servers: S
     install_and_run_on(servers, "n2")
     with servers.simulation.editing(DATA) as data:
         data.spec.write_mode = pb.ReplicatedDirectorySpec.WriteBack
-    _, saved = servers.simulation.run(
+    _, saved = servers.simulation.complete(
         modules.select_nodes_and_saved_values(servers.client, "db", (), "", is_upgrade=True)
     )
     assert saved["write-mode"] == "WriteBack"
@@ -512,13 +515,15 @@ def test_unusable_shared_disk_is_refused_before_any_node_is_prepared(
     servers.failing, values = failing, {**VALUES, "data": "disk", "device": "/dev/sdb"}
     cluster, module = servers.client, builtin_modules()["mariadb"]
     with pytest.raises(Refused, match=pattern(code)):
-        servers.simulation.run(modules.plan_install(cluster, module, "db", ["n1", "n2"], values, is_provisional=True))
+        servers.simulation.complete(
+            modules.plan_install(cluster, module, "db", ["n1", "n2"], values, is_provisional=True)
+        )
 
 
 def plan_oracle(servers: Servers, module: Module, *, is_upgrade: bool = False) -> modules.InstallPlan:
     values = {parameter.name: parameter.default for parameter in module.parameters if not parameter.when}
     values |= {"address": "192.0.2.9/24", "data": "disk", "device": "/dev/sdb"}
-    return servers.simulation.run(
+    return servers.simulation.complete(
         modules.plan_install(servers.client, module, "db", ["n1", "n2"], values, is_upgrade=is_upgrade)
     )
 

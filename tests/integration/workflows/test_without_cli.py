@@ -15,7 +15,8 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import InstallPlan, execute_install
 from hasys.workflows.membership.replacement import replace_member
 from hasys.workflows.sites.switchover import execute_site_switchover, plan_site_switchover
-from tests.support.workflows.cluster import Simulation, group_manifest
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.workflows.manifests import group_manifest
 
 CATCH_UP_SECONDS = 5.0
 MANIFEST = "apiVersion: hasys/v1\nkind: Group\nmetadata: {name: db}\nspec: {nodes: [{name: n9}]}\n"
@@ -27,7 +28,7 @@ def prints_nothing(capfd: pytest.CaptureFixture[str]) -> Iterator[None]:
     assert capfd.readouterr() == ("", "")
 
 
-def list_changes(simulation: Simulation) -> list[str]:
+def list_changes(simulation: SimulatedCluster) -> list[str]:
     """Describe the changes that the workflow has requested, without the records of its own progress."""
     changes = []
     for request in simulation.client.steps:
@@ -45,12 +46,12 @@ def list_changes(simulation: Simulation) -> list[str]:
     return changes
 
 
-def test_site_switchover_reports_progress_through_its_callback(simulation: Simulation) -> None:
+def test_site_switchover_reports_progress_through_its_callback(simulation: SimulatedCluster) -> None:
     simulation.apply(group_manifest("db", "n1", "dr"))
     client, lines = simulation.client, list[str]()
-    plan = simulation.run(plan_site_switchover(client, "busan"))
+    plan = simulation.complete(plan_site_switchover(client, "busan"))
     assert client.steps == []
-    simulation.run(execute_site_switchover(client, plan, stop_timeout=120, timeout=300, on_progress=lines.append))
+    simulation.complete(execute_site_switchover(client, plan, stop_timeout=120, timeout=300, on_progress=lines.append))
     # The move is requested until the group has stopped.
     assert [change for change, _ in groupby(list_changes(simulation))] == ["Stop db", "move to dr"]
     assert [line.split()[0] for line in lines] == ["busan"]
@@ -59,7 +60,7 @@ def test_site_switchover_reports_progress_through_its_callback(simulation: Simul
 
 
 def test_member_is_removed_only_after_its_replacement_votes(
-    simulation: Simulation, monkeypatch: pytest.MonkeyPatch
+    simulation: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     learners, lines = {"n4"}, list[str]()
     monkeypatch.setattr(simulation.engine, "learners", lambda: frozenset(learners))
@@ -70,14 +71,20 @@ def test_member_is_removed_only_after_its_replacement_votes(
     simulation.sleep(CATCH_UP_SECONDS)
     assert list_changes(simulation) == ["add n4"]
     learners.clear()
-    simulation.run(asyncio.wait_for(replacement, 60))
+    simulation.complete(asyncio.wait_for(replacement, 60))
     assert list_changes(simulation) == ["add n4", "remove n2"]
     assert len(lines) == 2
-    assert {view.name for view in simulation.run(simulation.admin.members()).members} == {"n1", "n3", "n4", "w", "dr"}
+    assert {view.name for view in simulation.complete(simulation.admin.members()).members} == {
+        "n1",
+        "n3",
+        "n4",
+        "w",
+        "dr",
+    }
 
 
-def test_module_installation_prepares_no_server_if_its_manifest_is_rejected(simulation: Simulation) -> None:
+def test_module_installation_prepares_no_server_if_its_manifest_is_rejected(simulation: SimulatedCluster) -> None:
     plan = InstallPlan(builtin_modules()["mariadb"], ["n1"], {}, MANIFEST, None, None, ["true"], is_upgrade=False)
     with pytest.raises(Refused, match=r"spec\.nodes.*n9"):
-        simulation.run(execute_install(simulation.client, plan, 60))
+        simulation.complete(execute_install(simulation.client, plan, 60))
     assert (simulation.client.steps, simulation.operations()) == ([], [])

@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 from hasys.cli.main import app
 from tests.support.cli.simulated_cluster import PAIR_AND_WITNESS, SimulatedCluster, simulated_cluster
 
-__all__ = ["cluster_dir", "hasys", "simulated", "store", "utc_timezone"]
+__all__ = ["cluster_dir", "hasys", "simulated", "simulation", "store", "utc_timezone"]
 
 Run = Callable[..., Result]
 
@@ -57,6 +57,14 @@ def cluster_dir(hasys: Run, tmp_path: Path) -> Path:
 def simulated() -> Iterator[SimulatedCluster]:
     """Return the cluster that every command in the test connects to: n1, n2 and the witness w, in virtual time."""
     with simulated_cluster(PAIR_AND_WITNESS) as running:
+        yield running
+
+
+@pytest.fixture
+def simulation() -> Iterator[SimulatedCluster]:
+    """Like ``simulated``, but also with n3 and with the observer dr at the site busan. The witness runs jobs."""
+    with simulated_cluster() as running:
+        running.nodes.add_server("w")
         yield running
 
 

@@ -16,13 +16,20 @@ from typing import Any, TypeVar
 
 import pytest
 from google.protobuf.message import Message
+from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.client import Client
 from hasys.api.client.caller_certificate_identity import ADMIN, Caller
-from hasys.api.schema.kinds import Ref, unwrap, wrap
+from hasys.api.schema.kinds import Ref, copy_object, ref_of, unwrap, wrap
 from hasys.api.schema.manifest import load
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.api.server.call_context import CallContext, CommandWriter, committed_version_or_raise, service_methods
+from hasys.api.server.call_context import (
+    CallContext,
+    CommandWriter,
+    RpcMethod,
+    committed_version_or_raise,
+    service_methods,
+)
 from hasys.api.server.command_tracker import CommandTracker
 from hasys.api.server.differences_service import DifferencesService
 from hasys.api.server.maintenance_service import MaintenanceService
@@ -50,6 +57,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+from hasys.workflows.operations import run_operation_or_raise
 from tests.support.api.cluster import seed
 from tests.support.cli.simulated_nodes import SimulatedNodes, is_query
 from tests.support.cli.virtual_time import VirtualLoop
@@ -133,12 +141,19 @@ class _Terminal(io.StringIO):
 class Process(Client):
     """One run of a command: its terminal, and its client, which calls the services directly."""
 
-    def __init__(self, cluster: SimulatedCluster, after_step: Callable[[Process], None]) -> None:
+    def __init__(
+        self,
+        cluster: SimulatedCluster,
+        after_step: Callable[[Process], None] = lambda process: None,
+        *,
+        is_under_test: bool = True,
+    ) -> None:
+        """Only the requests of a process under test are recorded and suffer the injected faults."""
         self.terminal, self.is_dead = _Terminal(), False
         self.exit_status: object = None
         self.steps: list[Any] = []
         """The requests that have changed something."""
-        self._cluster, self._after_step = cluster, after_step
+        self._cluster, self._after_step, self._is_under_test = cluster, after_step, is_under_test
 
     def send_signal(self, number: signal.Signals) -> None:
         if callable(handler := signal.getsignal(number)):
@@ -151,13 +166,9 @@ class Process(Client):
     async def __aexit__(self, *error: object) -> None:
         """Do nothing, because there is no certificate to renew."""
 
-    async def inventory(self, node: str, *_: Any, **__: Any) -> api.InventoryResponse:
-        addresses = [f"{member.addresses[0]}/24" for member in MEMBERS if member.name == node]
-        return api.InventoryResponse(interfaces=[api.InterfaceFacts(name="eth0", addresses=addresses)])
-
     async def call(self, path: str, request: Any, response: Any, timeout: float, **options: Any) -> Any:
         self._check_alive()
-        self._cluster.note_request(request)
+        self._before_request(request)
         result = await self._cluster.methods[path].serve(_copy(request), CallContext(Caller(ADMIN, "admin"), None))
         is_heartbeat = isinstance(request, api.TrackCommandRequest) and request in self.steps
         is_check = isinstance(request, api.CreateOperationRequest) and is_query(request.spec.command)
@@ -167,21 +178,35 @@ class Process(Client):
             self._after_step(self)
         await asyncio.sleep(0)
         self._check_alive()
+        self._after_request(request)
         return result
 
     async def follow(self, path: str, request: Any, *_: Any, **__: Any) -> AsyncGenerator[Any, None]:
         try:
-            self._cluster.note_request(sent := request())
+            self._before_request(sent := request())
         except Unavailable:
             await asyncio.sleep(_PATIENCE_SECONDS)
             raise
         stream = self._cluster.methods[path].stream(sent, CallContext(Caller(ADMIN, "admin"), None))
+        is_first = True
         async with aclosing(stream):
             async for response in stream:
                 self._check_alive()
-                if self._cluster.stream_error is not None:
+                if self._is_under_test and self._cluster.stream_error is not None:
                     raise self._cluster.stream_error
+                if is_first:
+                    self._after_request(sent)
+                is_first = False
                 yield _copy(response)
+
+    def _before_request(self, request: Message) -> None:
+        if self._is_under_test:
+            self._cluster.before_request(request)
+            self._cluster.requests.append(_copy(request))
+
+    def _after_request(self, request: Message) -> None:
+        if self._is_under_test:
+            self._cluster.after_request(request)
 
     def _check_alive(self) -> None:
         if self.is_dead:
@@ -200,16 +225,25 @@ class SimulatedCluster:
     """A cluster whose time passes only within a command and within :meth:`sleep`."""
 
     def __init__(
-        self, patch: pytest.MonkeyPatch, members: tuple[Member, ...] = MEMBERS, *, is_idle: bool = False
+        self, members: tuple[Member, ...] = MEMBERS, *, is_idle: bool = False, patch: pytest.MonkeyPatch | None = None
     ) -> None:
-        """An idle cluster runs neither controllers nor nodes, so its objects stay as the test has written them."""
+        """Create the cluster on the running event loop.
+
+        An idle cluster has no tasks, so its objects stay as the test has written them, and it need not be closed.
+        """
         self.requests: list[Message] = []
         self.before_request: Callable[[Message], None] = lambda request: None
         """Called before each request leaves the client. It injects a fault by raising an error."""
+        self.after_request: Callable[[Message], object] = lambda request: None
+        """Called when the first response to a request arrives. It loses that response by raising an error."""
         self.stream_error: Exception | None = None
         """Raised by every open stream in place of its next response."""
         self._given_status: api.StatusResponse | None = None
-        self.patch, self.loop = patch, asyncio.get_running_loop()
+        self.patch, self.loop = patch or pytest.MonkeyPatch(), asyncio.get_running_loop()
+        self.client = Process(self)
+        """A client for the code under test."""
+        self.admin = Process(self, is_under_test=False)
+        """A client for the test's own requests."""
         self.machine = machine = ClusterStateMachine()
         self.engine = engine = _Engine(machine, name="w")
         engine.stores = members
@@ -229,10 +263,11 @@ class SimulatedCluster:
         self.resources = ResourcesService(
             machine, WatchHub(machine), NodeWatches(machine), writer, streams, _Metrics(clock)
         )
+        self.status_service = StatusService(machine, self._fill_status, streams)
         services = {
             "Resources": self.resources,
             "Operations": OperationsService(machine, writer, tracker),
-            "Status": StatusService(machine, self._fill_status, streams),
+            "Status": self.status_service,
             "WhatIf": _WhatIf(machine, status, clock),
             "Differences": DifferencesService(machine, writer, settings.lease_secret),
             "Maintenance": MaintenanceService(
@@ -242,18 +277,20 @@ class SimulatedCluster:
         self.methods: dict[str, Any] = {
             m.path: m for name, item in services.items() for m in service_methods(item, name)
         }
-        parts = (tracker.run,) if is_idle else (controllers.run, tracker.run, nodes.run, self._move_site)
+        self.answer_diagnostic("Inventory", self._list_interfaces)
+        parts = () if is_idle else (controllers.run, tracker.run, nodes.run, self._move_site)
         self._tasks = [asyncio.create_task(run()) for run in parts]
 
     def connect(self) -> Process:
-        """Return a client of the administrator."""
-        return Process(self, lambda process: None)
+        """Return a new client for the code under test."""
+        return Process(self)
 
     async def close(self) -> None:
         """Stop a cluster that was created on the test's own event loop."""
         for task in self._tasks:
             task.cancel()
-        await asyncio.wait(self._tasks)
+        if self._tasks:
+            await asyncio.wait(self._tasks)
 
     def run(self, *arguments: str, after_step: Callable[[Process], None] = lambda process: None) -> Process:
         """Run a command until it exits or dies. ``after_step`` is called before each change is acknowledged."""
@@ -293,23 +330,35 @@ class SimulatedCluster:
         self.after(seconds, grpc_event_loop.interrupt)
 
     # ------------------------------------------------------------ preparing the state
-    def apply(self, *manifests: str) -> None:
-        """Apply manifests through the API and let the cluster settle. The request is not recorded."""
-        objects = load([("manifest", text) for text in manifests]).objects
-        self.complete(self.connect().apply(objects))
-        self.requests.pop()
+    def apply(self, *manifests: str | pb.Object, prune: bool = False) -> None:
+        """Apply manifests, as text or as objects, through the API, and let the cluster settle."""
+        texts = [("manifest", item) for item in manifests if isinstance(item, str)]
+        objects = [*(load(texts).objects if texts else ()), *(item for item in manifests if not isinstance(item, str))]
+        self.complete(self.admin.apply(objects, prune=prune))
+        self.sleep(SETTLE_SECONDS)
+
+    @contextmanager
+    def editing(self, ref: Ref) -> Iterator[Any]:
+        """Yield a stored object, and apply it afterward, as ``hasys config edit`` does."""
+        obj = self.complete(self.admin.get(ref.kind, ref.name, ref.group))
+        yield unwrap(obj)
+        self.apply(obj)
+
+    def operate(self, kind: str, **spec: Any) -> None:
+        """Run an operation that must succeed, and let the cluster settle."""
+        self.complete(run_operation_or_raise(self.admin, pb.OperationSpec(type=kind, **spec), 60))
         self.sleep(SETTLE_SECONDS)
 
     def put(self, *messages: Any) -> None:
         """Write objects with their statuses to the store, without the validation of the API. Events are recorded."""
         for obj in map(wrap, messages):
             if obj.HasField("event"):
-                self.write({"record": obj.event})
+                self.write({"record": obj.event}, time=obj.event.time if obj.event.HasField("time") else None)
             else:
                 self.write({"put_spec": obj}, *([{"put_status": obj}] if _has_status(obj) else []))
 
-    def write(self, *mutations: dict[str, Any]) -> None:
-        command = store_pb2.Command(time=now(), mutations=mutations)
+    def write(self, *mutations: dict[str, Any], time: Timestamp | None = None) -> None:
+        command = store_pb2.Command(time=time or now(), mutations=mutations)
         committed_version_or_raise(self.engine.apply_now(command.SerializeToString()).response)
 
     def add_member(self, member: Member) -> None:
@@ -318,6 +367,24 @@ class SimulatedCluster:
         if member.runs_groups:
             self.nodes.add_server(member.name)
         self.sleep(SETTLE_SECONDS)
+
+    def set_level(self, level: int) -> None:
+        """Make it a cluster whose oldest member supports this level."""
+        with self.nodes.editing(Ref("Cluster", "", "demo")) as status:
+            status.level = level
+
+    def answer_diagnostic(self, method: str, respond: Callable[[Any], Message]) -> None:
+        """Answer a method of the Nodes service, which examines a machine."""
+
+        async def serve(request: Any, _call: object) -> Any:
+            return respond(request)
+
+        path, messages = f"/hasys.v1.Nodes/{method}", (f"{method}Request", f"{method}Response")
+        self.methods[path] = RpcMethod(path, *(getattr(api, name) for name in messages), serve)
+
+    def _list_interfaces(self, request: api.InventoryRequest) -> api.InventoryResponse:
+        addresses = [f"{member.addresses[0]}/24" for member in self.engine.stores if member.name == request.node]
+        return api.InventoryResponse(interfaces=[api.InterfaceFacts(name="eth0", addresses=addresses)])
 
     def give_status(self, status: api.StatusResponse) -> None:
         """Let the Status service report ``status``, for a state that only a real guard or agent can observe."""
@@ -330,10 +397,6 @@ class SimulatedCluster:
             response.CopyFrom(self._given_status)
 
     # ------------------------------------------------------------ requests and faults
-    def note_request(self, request: Message) -> None:
-        self.before_request(request)
-        self.requests.append(_copy(request))
-
     def sent(self, kind: type[_Request]) -> list[_Request]:
         """Return the requests of a type that have reached the server."""
         return [request for request in self.requests if isinstance(request, kind)]
@@ -347,11 +410,23 @@ class SimulatedCluster:
 
         self.before_request = fail
 
+    def stop_failing_requests(self) -> None:
+        self.before_request = lambda request: None
+
     # ------------------------------------------------------------ reading the store
     def get(self, kind: str, name: str, group: str = "") -> Any:
         """Return a stored object as the message of its kind, or None."""
         obj = self.machine.get(Ref(kind, group, name))
         return None if obj is None else unwrap(obj)
+
+    def group(self, name: str) -> pb.Group:
+        """Return a copy of a stored group."""
+        return self.objects(name)[Ref("Group", "", name)].group
+
+    def objects(self, group: str) -> dict[Ref, pb.Object]:
+        """Return copies of a stored group and of its members."""
+        stored = [*self.machine.list("Group", group), *self.machine.members_of(group).values()]
+        return {ref_of(obj): copy_object(obj) for obj in stored}
 
     def names(self, kind: str) -> list[str]:
         return [unwrap(obj).metadata.name for obj in self.machine.list(kind)]
@@ -362,7 +437,7 @@ class SimulatedCluster:
         return sorted(stored, key=lambda operation: int(operation.metadata.uid.partition("-")[0], 16))
 
     def status(self) -> api.StatusResponse:
-        return self.complete(self.connect().status())
+        return self.complete(self.admin.status())
 
     async def _move_site(self) -> None:
         """Begin the next cluster generation, as the store of the successor does."""
@@ -381,7 +456,7 @@ def simulated_cluster(members: tuple[Member, ...] = MEMBERS, *, is_idle: bool = 
         raise Killed
 
     async def create() -> SimulatedCluster:
-        return SimulatedCluster(patch, members, is_idle=is_idle)
+        return SimulatedCluster(members, is_idle=is_idle, patch=patch)
 
     previous = signal.signal(signal.SIGHUP, signal.SIG_DFL)  # The tests may run under nohup.
     try:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref, copy_object, ref_of, unwrap_resource
-from hasys.api.schema.node_steps.base import parse_command
+from hasys.api.schema.node_steps.base import StepCall, parse_command
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model.farm_names import is_instance
 from hasys.store.state_machine import ClusterStateMachine
@@ -31,6 +32,24 @@ _QUERY = re.compile(
     r"|^hasys node (backups (list|open)|backup-setup (inspect|has-mark|create-key|export-secrets)) "
     r'|^hasys data restore-step \w+ outcome |^hasys node service repair-software .*"dry_run": ?true'
 )
+
+
+CommandHook = Callable[[str, Sequence[str]], Awaitable[pb.RunResult | None]]
+
+
+def exited(exit_code: int = 0, output: str = "") -> pb.RunResult:
+    return pb.RunResult(outcome=f"exit status {exit_code}", exited=True, exit_code=exit_code, output=output)
+
+
+def reply_to_steps(reply_to: Callable[[str, StepCall[Any]], Awaitable[object]]) -> CommandHook:
+    """Return a ``run_command`` for the steps of hasys. ``reply_to`` returns a reply, or None for the usual one."""
+
+    async def run_command(node: str, command: Sequence[str]) -> pb.RunResult | None:
+        if (call := parse_command(command)) and (reply := await reply_to(node, call)) is not None:
+            return exited(output=call.step.reply.write(reply))
+        return None
+
+    return run_command
 
 
 def is_query(command: Sequence[str]) -> bool:
@@ -79,12 +98,14 @@ class SimulatedNodes:
         """The node and the epoch of each running group."""
         self.starts_fail = False
         self.failing_units: set[str] = set()
-        self.agents_hang = False
-        """Whether the agents neither start nor stop anything, while the guards keep their leases."""
-        self.run_command: Callable[[str, Sequence[str]], pb.RunResult | None] = lambda node, command: None
+        self.lagging: set[str] = set()
+        """The nodes whose replicas of directories do not get in sync."""
+        self.run_command: CommandHook = lambda node, command: asyncio.sleep(0)
         """Returns the result of a command on a node, or None to leave the command to the simulation."""
         self.restores = 0
         self.is_on_volume = False
+        self._starts: dict[tuple[str, str], tuple[str, str]] = {}
+        self._hangs: Callable[[str], bool] = lambda group: False
         self._machine, self._engine, self._changed = machine, engine, asyncio.Event()
         machine.subscribe(lambda index, changes: self._changed.set())
 
@@ -96,15 +117,6 @@ class SimulatedNodes:
     def cut_power(self, name: str, *, boots: bool = True) -> None:
         """Switch a server off, and by default let it boot again."""
         server = self.servers[name]
-
-        def boot() -> None:
-            server.is_active = server.is_enabled
-            self.leases.alive.add(name)
-            for operation in server.steps:
-                self._report(operation, pb.RunResult(outcome="the agent exited"))
-            self._changed.set()
-            self.on_lease_change()
-
         server.is_active, server.restore = False, server.restore.replace("restore-prepare", "")
         server.backups.lose_memory()
         for task in server.steps.values():
@@ -113,18 +125,39 @@ class SimulatedNodes:
         self._changed.set()
         self.on_lease_change()
         if boots:
-            asyncio.get_running_loop().call_later(BOOT_SECONDS, boot)
+            asyncio.get_running_loop().call_later(BOOT_SECONDS, self.boot, name)
+
+    def boot(self, name: str) -> None:
+        server = self.servers[name]
+        server.is_active = server.is_enabled
+        self.leases.alive.add(name)
+        for operation in server.steps:
+            self._report(operation, pb.RunResult(outcome="the agent exited"))
+        self._changed.set()
+        self.on_lease_change()
+
+    def hang(self, *groups: str) -> None:
+        """Neither start nor stop these groups, or any group, until :meth:`resume`. The guards renew the leases."""
+        self._hangs = lambda group: not groups or group in groups
+
+    def resume(self) -> None:
+        self._hangs = lambda group: False
+        self._changed.set()
+
+    def end_starts(self, resource: str, *nodes: str, state: str, message: str = "") -> None:
+        """Make a resource reach ``state`` on these nodes, in place of Running."""
+        self._starts |= {(resource, node): (state, message) for node in nodes}
+        self._changed.set()
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 await self._changed.wait()
                 await asyncio.sleep(0.05)
-                if self.agents_hang:
-                    continue
                 self._changed.clear()
                 for name in {*self.holders, *(obj.group.metadata.name for obj in self._machine.list("Group"))}:
-                    self._reconcile(name)
+                    if not self._hangs(name):
+                        self._reconcile(name)
                 for operation in (obj.operation for obj in self._machine.list("Operation")):
                     name, spec = operation.metadata.name, operation.spec
                     if (
@@ -164,29 +197,36 @@ class SimulatedNodes:
         for obj in list(self._machine.members_of(name).values()):
             if (resource := unwrap_resource(obj)) is None or self._machine.get(ref_of(obj)) is None:
                 continue
-            if wanted and obj.WhichOneof("kind") in ("postgresql", "replicated_directory"):
+            if not is_run_by_group_itself(group, obj):
+                continue
+            state, message = self._find_end_of_start(group, obj, wanted[0]) if wanted else ("Stopped", "")
+            if wanted and state == "Running" and obj.WhichOneof("kind") in ("postgresql", "replicated_directory"):
                 self._promote(group, obj, *wanted)
             with self.editing(ref_of(obj)) as status:
                 if holder := wanted or held:
                     (status.node, status.epoch), status.observed_generation = holder, resource.metadata.generation
-                    fails = self.starts_fail or obj.systemd_unit.spec.unit in self.failing_units
-                    state = "Failed" if fails and obj.HasField("systemd_unit") else "Running"
-                    status.message = f"attempt {assignment.attempt}" if state == "Failed" and wanted else ""
                     status.gone = resource.metadata.HasField("deleting")
-                    status.state = state if wanted and not status.gone else "Stopped"
+                    status.state, status.message = ("Stopped", "") if status.gone else (state, message)
                 self._describe_replicas(obj, status, wanted[0] if wanted else "")
+
+    def _find_end_of_start(self, group: pb.Group, obj: pb.Object, node: str) -> tuple[str, str]:
+        """Return the state that a resource reaches on a node, and its message."""
+        if obj.HasField("systemd_unit") and (self.starts_fail or obj.systemd_unit.spec.unit in self.failing_units):
+            return "Failed", f"attempt {group.status.assignment.attempt}"
+        return self._starts.get((ref_of(obj).name, node), ("Running", ""))
 
     def _promote(self, group: pb.Group, obj: pb.Object, node: str, epoch: int) -> None:
         names = [item.name for item in group.spec.nodes]
         with self.editing(Ref("Group", "", group.metadata.name)) as status:
             if obj.HasField("replicated_directory"):
-                members = dict.fromkeys(names, "b1.1")
+                members = {name: "b1.1" for name in names if name == node or name not in self.lagging}
                 status.directories.CopyFrom(
                     pb.CopySet(members=members, writer=node, epoch=epoch, begun=epoch, generation=epoch, line="a")
                 )
             elif (record := status.copies[ref_of(obj).name]).epoch != epoch:
                 if self.servers[node].restore == "restore-commit":
-                    record.given_up, self.restores = record.line, self.restores + 1
+                    # A forced failover has already given up the timeline, and has cleared ``line``.
+                    record.given_up, self.restores = record.line or record.given_up, self.restores + 1
                 for server in self.servers.values():
                     server.restore = ""
                 partner = next(name for name in names if name != node)
@@ -211,7 +251,7 @@ class SimulatedNodes:
         if spec.type == spec.RestartProcess:
             self._report(name, pb.RunResult(outcome="restarted", exited=True))
             return
-        if (result := self.run_command(spec.node, spec.command)) is not None:
+        if (result := await self.run_command(spec.node, spec.command)) is not None:
             self._report(name, result)
             return
         server, line = self.servers[spec.node], " ".join(spec.command)

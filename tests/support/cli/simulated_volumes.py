@@ -10,6 +10,7 @@ from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.samples import manifest_of
 from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_nodes import exited
 
 PLAN = VolumePlan(
     "data", 3, 7789, "ext4", 10, 8, 0,
@@ -26,15 +27,15 @@ class VolumeSteps:
         """Each step that a node has run, as ``STEP NODE``."""
         cluster.nodes.run_command = self.run
 
-    def run(self, node: str, command: Sequence[str]) -> pb.RunResult | None:
+    async def run(self, node: str, command: Sequence[str]) -> pb.RunResult | None:
         if command[:3] != ["hasys", "node", "volume"]:
             return None
         step, arguments = command[-2:]
         self.steps.append(f"{step} {node}")
         response = self.respond(step, node, json.loads(arguments))
         if isinstance(response, str):
-            return pb.RunResult(outcome="exit status 1", exited=True, exit_code=1, output=f"hasys: {response}\n")
-        return pb.RunResult(outcome="exit status 0", exited=True, output=f"{json.dumps(response)}\n")
+            return exited(1, f"hasys: {response}\n")
+        return exited(output=f"{json.dumps(response)}\n")
 
 
 def respond_ready(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:

@@ -11,7 +11,7 @@ from hasys.api.schema.kinds import ref_of
 from hasys.manager.cluster_registry import ACCESS_KIND, ClusterRegistry, WatchedCluster
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.pki import CertificateAuthority
-from tests.support.workflows.store import Store
+from tests.support.cli.simulated_cluster import SimulatedCluster
 
 
 def write_credentials(directory: Path, name: str = "") -> Path:
@@ -28,11 +28,11 @@ class Registry(ClusterRegistry):
 
     def __init__(self, directory: Path, clock: Callable[[], float]) -> None:
         super().__init__(directory, clock)
-        self.stores: dict[str, Store] = {}
+        self.stores: dict[str, SimulatedCluster] = {}
 
     def add(self, cluster_id: str) -> WatchedCluster:
         """Add a cluster that has a new store. This needs a running event loop."""
-        directory, store = write_credentials(self._directory / cluster_id), Store()
+        directory, store = write_credentials(self._directory / cluster_id), SimulatedCluster(is_idle=True)
         cluster = WatchedCluster(directory, self._clock, self.notify_change, self.on_events)
         store.client.context, cluster.client = cluster.client.context, store.client
         self.stores[cluster_id] = store

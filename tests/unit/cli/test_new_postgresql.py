@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -18,6 +19,7 @@ from hasys.workflows.new_services import replicated_postgresql, shared_disk_post
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 from tests.support.cli.fixtures import Run
 from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_nodes import exited
 from tests.support.messages import has_message, pattern
 
 POSTGRES_BIN_DIR = Path("/usr/lib/postgresql/15/bin")
@@ -71,7 +73,7 @@ def test_password_is_saved_to_pgpass_and_existing_entries_are_kept(
 
 
 def test_server_without_postgresql_is_reported_before_anything_is_written(simulated: SimulatedCluster) -> None:
-    simulated.nodes.run_command = lambda node, command: pb.RunResult(outcome="exit status 1", exited=True, exit_code=1)
+    simulated.nodes.run_command = AsyncMock(return_value=exited(1))
     with pytest.raises(Refused, match="n1"):
         simulated.complete(shared_disk_postgresql.select_servers(simulated.connect(), "/dev/sdb", 15, POSTGRES_BIN_DIR))
     assert simulated.operations()[0].spec.node == "n1"

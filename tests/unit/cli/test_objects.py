@@ -126,7 +126,7 @@ def test_apply_waits_for_object_released_by_another_group(
     mail = group_manifest("mail")
     simulated.apply(mail, manifest_of("VirtualIP", "old-ip", "address: 10.77.0.100/24, interface: eth0", "mail"))
     manifest.write_text(WEB_MANIFEST + mail)
-    simulated.nodes.agents_hang = True
+    simulated.nodes.hang()
     result = hasys("apply", "--prune", "-f", manifest, "--timeout", "1s")
     assert (result.exit_code, result.stdout) == (
         4,
@@ -135,7 +135,7 @@ def test_apply_waits_for_object_released_by_another_group(
     state = english("object_wait.state_on_node", state="Running", node="n1")
     waiting = pattern("object_wait.being_deleted", ref="VirtualIP/old-ip", detail=f": {state}")
     assert has_message(result.stderr, "apply_workflow.partly_applied", error=re.compile(f".*{waiting}"))
-    simulated.after(1, lambda: setattr(simulated.nodes, "agents_hang", False))
+    simulated.after(1, simulated.nodes.resume)
     result = hasys("apply", "--prune", "-f", manifest)
     assert (result.exit_code, result.stdout) == (
         0,
@@ -151,7 +151,7 @@ def test_wait_returns_when_objects_are_running(hasys: Run, simulated: SimulatedC
 def test_wait_timeout_exits_with_4_after_change_is_applied(
     hasys: Run, simulated: SimulatedCluster, manifest: Path
 ) -> None:
-    simulated.nodes.agents_hang = True
+    simulated.nodes.hang()
     result = hasys("apply", "-f", manifest, "--wait", "--timeout", "3s")
     assert result.exit_code == 4
     assert "Group/web created" in result.stdout

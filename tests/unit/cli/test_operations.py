@@ -88,7 +88,7 @@ def test_failover_to_inconsistent_replica_needs_second_confirmation(
 ) -> None:
     monkeypatch.setattr("hasys.cli.commands.operations._is_interactive", lambda: True)
     simulated.apply(manifest_of("ReplicatedDirectory", "files", "path: /var/www", "web"))
-    simulated.nodes.agents_hang = True
+    simulated.nodes.hang()
     with simulated.nodes.editing(Ref("Group", "", "web")) as status:
         del status.directories.members["n2"]
     with simulated.nodes.editing(Ref("ReplicatedDirectory", "web", "files")) as status:
@@ -96,7 +96,7 @@ def test_failover_to_inconsistent_replica_needs_second_confirmation(
     forced = ("failover", "web", "--force", "--accept-loss", "--to", "n2")
     assert hasys(*forced, text="n\n").exit_code == 1
     assert not simulated.operations()
-    simulated.before_request = lambda request: setattr(simulated.nodes, "agents_hang", not simulated.operations())
+    simulated.before_request = lambda request: simulated.nodes.resume() if simulated.operations() else None
     result = hasys(*forced, *options, text=answer)
     assert result.exit_code == 0, result.output
     assert has_message(result.stderr, "cli_failover.confirm_inconsistent", node="n2") == (not options)
@@ -115,7 +115,7 @@ def test_timeout_exits_with_4_and_reports_progress(hasys: Run, simulated: Simula
     simulated.apply(
         group_manifest("shop", "mode: Farm"), manifest_of("Application", "app", "run: {command: [/bin/app]}", "shop")
     )
-    simulated.nodes.agents_hang = True
+    simulated.nodes.hang()
     result = hasys("restart", "shop", "--timeout", "5s")
     assert result.exit_code == 4
     assert has_message(
@@ -178,7 +178,7 @@ def test_timeout_reports_blocking_resource(hasys: Run, simulated: SimulatedClust
         with simulated.nodes.editing(Ref("Application", "web", "web-app")) as status:
             status.state, status.message = "Stopping", "ignores SIGTERM"
 
-    simulated.nodes.agents_hang = True
+    simulated.nodes.hang()
     simulated.after(1, report_stopping)
     result = hasys("switchover", "web", "--timeout", "5s")
     assert result.exit_code == 4
@@ -243,10 +243,11 @@ def test_stored_operation_with_unknown_outcome_exits_with_4_and_its_name(
 
 
 def test_stored_operation_with_unknown_outcome_reports_last_state(hasys: Run, simulated: SimulatedCluster) -> None:
-    simulated.nodes.agents_hang = True
+    simulated.nodes.hang()
 
     def lose_connection() -> None:
-        simulated.stream_error, simulated.nodes.agents_hang = Unknown("connection reset"), False
+        simulated.stream_error = Unknown("connection reset")
+        simulated.nodes.resume()
 
     simulated.after(1, lose_connection)
     assert has_message(

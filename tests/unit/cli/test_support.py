@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import tarfile
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,7 +15,7 @@ from hasys.node.support_bundle import redact_secrets
 from hasys.v1 import api_pb2 as api
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import group_manifest, manifest_of
-from tests.support.cli.simulated_cluster import Process, SimulatedCluster
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message
 
 
@@ -41,7 +41,7 @@ def test_environment_and_fence_options_are_always_redacted() -> None:
 
 
 @pytest.fixture
-def degraded_cluster(simulated: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> SimulatedCluster:
+def degraded_cluster(simulated: SimulatedCluster) -> SimulatedCluster:
     """Return a cluster in which n2 does not respond."""
     simulated.apply(
         group_manifest("web"),
@@ -50,17 +50,18 @@ def degraded_cluster(simulated: SimulatedCluster, monkeypatch: pytest.MonkeyPatc
     simulated.nodes.cut_power("n2", boots=False)
     simulated.sleep(10)
 
-    async def inventory(_: Process, node: str, paths: Sequence[str] = ()) -> api.InventoryResponse:
-        if node == "n2":
+    def inventory(request: api.InventoryRequest) -> api.InventoryResponse:
+        if request.node == "n2":
             raise Refused("n2 does not answer: no route")
-        return api.InventoryResponse(node=node, users=["root"])
+        return api.InventoryResponse(node=request.node, users=["root"])
 
-    async def logs(_: Process, node: str, *, lines: int = 0, follow: bool = False) -> AsyncIterator[api.LogsResponse]:
+    async def logs(node: str, *, lines: int = 0, follow: bool = False) -> AsyncIterator[api.LogsResponse]:
         yield api.LogsResponse(text=b"store | password=hunter2\n")
 
     # These two calls examine the machine itself, which is not simulated.
-    monkeypatch.setattr(Process, "inventory", inventory)
-    monkeypatch.setattr(Process, "logs", logs)
+    simulated.answer_diagnostic("Inventory", inventory)
+    simulated.patch.setattr(simulated.client, "logs", logs)
+    simulated.patch.setattr("hasys.cli.cluster_connection.connect", lambda: simulated.client)
     return simulated
 
 

@@ -306,7 +306,7 @@ def test_follower_prints_each_event_once_across_the_return_of_the_leader(
 
     def elect_leader() -> None:
         store.engine.elect("w")
-        store.before_request = lambda request: None
+        store.stop_failing_requests()
         store.give_status(healthy_pair())
         store.put(*uncommitted, _event("NodeReady", 30))
 

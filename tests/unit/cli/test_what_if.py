@@ -111,7 +111,7 @@ def test_dry_run_shows_warning_of_database_that_would_move(hasys: Run, simulated
         group_manifest("other"),
         manifest_of("PostgreSQL", "stays", "cluster: 15/other", "other"),
     )
-    simulated.nodes.agents_hang = True
+    simulated.nodes.hang()
     for group, name, message in (("web", "db", "a move loses slots"), ("other", "stays", "not concerned")):
         with simulated.nodes.editing(Ref("PostgreSQL", group, name)) as status:
             status.message = message

@@ -20,9 +20,10 @@ pytestmark = pytest.mark.anyio
 async def test_watch_falls_back_to_kinds_that_cluster_supports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     supported = {name: kind for name, kind in KINDS.items() if kind.level <= 2}
     monkeypatch.setattr(resources_service, "KINDS", supported)
-    cluster = Registry(tmp_path, lambda: 0.0).add("a")
+    clusters = Registry(tmp_path, lambda: 0.0)
+    cluster = clusters.add("a")
     requests = list[api.WatchRequest]()
-    cluster.client.after_call = requests.append
+    clusters.stores["a"].after_request = requests.append
     following = asyncio.create_task(cluster._follow_objects())
     await asyncio.wait_for(cluster._objects_loaded.wait(), 1)
     following.cancel()

@@ -42,10 +42,9 @@ from hasys.node.recovery.survivor import ContinuationPlan
 from hasys.store.survivor import Prospect
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.simulated_cluster import Process, SimulatedCluster
 from tests.support.messages import has_message
-from tests.support.workflows.cluster import group_manifest, manifest, web_manifests
-from tests.support.workflows.connection import Connection
-from tests.support.workflows.store import Store
+from tests.support.workflows.manifests import group_manifest, manifest, web_manifests
 
 
 def reason(code: str, **arguments: str) -> str:
@@ -302,12 +301,13 @@ def test_member_that_refuses_the_certificate_is_not_said_to_be_off() -> None:
     assert not has_message(" ".join(plan.findings), "recover.no_majority")
 
 
-async def client_of(*objects: pb.Object) -> Connection:
+async def client_of(*objects: pb.Object) -> Process:
     """Return the client of a store that has these objects, and the statuses of its OCF resources."""
-    store = Store()
+    store = SimulatedCluster(is_idle=True)
     await store.client.apply(objects)
     for resource in (obj.ocf_resource for obj in objects if obj.HasField("ocf_resource")):
-        store.set_status(Ref("OcfResource", "web", resource.metadata.name), copies=resource.status.copies)
+        with store.nodes.editing(Ref("OcfResource", "web", resource.metadata.name)) as status:
+            status.CopyFrom(resource.status)
     return store.client
 
 

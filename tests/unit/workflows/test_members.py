@@ -9,8 +9,9 @@ import pytest
 from hasys.api.schema.kinds import Ref
 from hasys.model.errors import Refused, TimedOut
 from hasys.workflows.membership import members
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import pattern
-from tests.support.workflows.cluster import Simulation, group_manifest, manifest
+from tests.support.workflows.manifests import group_manifest, manifest
 
 SERVER = manifest("SystemdUnit", "server", "db", unit="mariadb.service")
 NOT_STARTED = pattern("member_workflow.not_started_elsewhere", group="db", node="n1")
@@ -21,50 +22,50 @@ def short_drain_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(members, "DRAIN_TIMEOUT_SECONDS", 20.0)
 
 
-def drain(simulation: Simulation, reason: str = "replace") -> None:
-    simulation.run(members.drain_node(simulation.client, "n1", reason))
+def drain(simulation: SimulatedCluster, reason: str = "replace") -> None:
+    simulation.complete(members.drain_node(simulation.client, "n1", reason))
 
 
-def placement(simulation: Simulation) -> tuple[str, str]:
+def placement(simulation: SimulatedCluster) -> tuple[str, str]:
     status = simulation.group("db").status
     return status.phase, status.assignment.node
 
 
 @pytest.mark.parametrize("last", ["Running", "Degraded", "Stopped"])
-def test_drain_waits_until_the_group_has_started_elsewhere(simulation: Simulation, last: str) -> None:
+def test_drain_waits_until_the_group_has_started_elsewhere(simulation: SimulatedCluster, last: str) -> None:
     """The group starts on n2, which is then lost, and again on n3."""
     simulation.apply(group_manifest("db", "n1", "n2", "n3"), SERVER)
-    simulation.agents.end_starts("server", "n2", "n3", state="Starting")
+    simulation.nodes.end_starts("server", "n2", "n3", state="Starting")
     draining = simulation.loop.create_task(members.drain_node(simulation.client, "n1", "replace"))
     simulation.sleep(2)
     assert placement(simulation) == ("Starting", "n2")
-    simulation.agents.cut_power("n2", boots=False)
+    simulation.nodes.cut_power("n2", boots=False)
     simulation.sleep(5)
     assert (placement(simulation), draining.done()) == (("FailingOver", "n3"), False)
     if last == "Stopped":
         simulation.operate("Stop", group="db")
     else:
-        with simulation.agents.editing(Ref("SystemdUnit", "db", "server")) as status:
+        with simulation.nodes.editing(Ref("SystemdUnit", "db", "server")) as status:
             status.degraded = last == "Degraded"
-        simulation.agents.end_starts("server", "n3", state="Running")
-    simulation.run(asyncio.wait_for(draining, 2))
+        simulation.nodes.end_starts("server", "n3", state="Running")
+    simulation.complete(asyncio.wait_for(draining, 2))
     assert placement(simulation)[0] == last
 
 
 @pytest.mark.parametrize(("phase", "error"), [("Failed", Refused), ("Starting", TimedOut), ("Blocked", TimedOut)])
-def test_drain_fails_if_the_group_starts_nowhere_else(simulation: Simulation, phase: str, error: type) -> None:
+def test_drain_fails_if_the_group_starts_nowhere_else(simulation: SimulatedCluster, phase: str, error: type) -> None:
     simulation.apply(group_manifest("db"), SERVER)
-    simulation.agents.end_starts("server", "n2", state="Failed" if phase == "Failed" else "Starting")
+    simulation.nodes.end_starts("server", "n2", state="Failed" if phase == "Failed" else "Starting")
     if phase == "Blocked":
-        simulation.loop.call_later(2, lambda: simulation.agents.cut_power("n2", boots=False))
+        simulation.after(2, lambda: simulation.nodes.cut_power("n2", boots=False))
     with pytest.raises(error, match=NOT_STARTED):
         drain(simulation)
     assert placement(simulation)[0] == phase
 
 
-def test_drain_does_not_wait_for_a_group_that_was_not_running(simulation: Simulation) -> None:
-    simulation.agents.end_starts("server", "n1", state="Failed")
-    simulation.agents.end_starts("server", "n2", state="Starting")
+def test_drain_does_not_wait_for_a_group_that_was_not_running(simulation: SimulatedCluster) -> None:
+    simulation.nodes.end_starts("server", "n1", state="Failed")
+    simulation.nodes.end_starts("server", "n2", state="Starting")
     simulation.apply(group_manifest("db", failover={"mode": "Manual"}), SERVER)
     assert placement(simulation) == ("Failed", "n1")
     drain(simulation, "leave")
@@ -73,18 +74,18 @@ def test_drain_does_not_wait_for_a_group_that_was_not_running(simulation: Simula
 
 @pytest.mark.parametrize(("phase", "error"), [("Failed", Refused), ("Starting", TimedOut)])
 def test_repeated_drain_still_fails_while_the_group_runs_nowhere(
-    simulation: Simulation, phase: str, error: type
+    simulation: SimulatedCluster, phase: str, error: type
 ) -> None:
     simulation.apply(group_manifest("db"), SERVER)
-    simulation.agents.end_starts("server", "n2", state=phase)
+    simulation.nodes.end_starts("server", "n2", state=phase)
     simulation.operate("Drain", node="n1")
     assert placement(simulation)[0] == phase
     with pytest.raises(error, match=NOT_STARTED):
         drain(simulation)
 
 
-def test_repeated_drain_ignores_a_failed_group_of_other_nodes(simulation: Simulation) -> None:
-    simulation.agents.end_starts("server", "n2", state="Failed")
+def test_repeated_drain_ignores_a_failed_group_of_other_nodes(simulation: SimulatedCluster) -> None:
+    simulation.nodes.end_starts("server", "n2", state="Failed")
     simulation.apply(group_manifest("db", "n2"), SERVER)
     simulation.operate("Drain", node="n1")
     drain(simulation)

@@ -14,8 +14,10 @@ from hasys.model.cluster_level import POSTGRESQL_COPIES
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import backup as postgresql_backup
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_nodes import reply_to_steps
 from tests.support.messages import pattern
-from tests.support.workflows.cluster import Simulation, group_manifest, manifest
+from tests.support.workflows.manifests import group_manifest, manifest
 
 WRITER, READER = pb.PostgreSQLBackup(stanza="db"), pb.PostgreSQLBackup(stanza="db", read_only=True)
 
@@ -25,7 +27,11 @@ def resource(backup: pb.PostgreSQLBackup | None) -> pb.PostgreSQL:
 
 
 def set_up(
-    simulation: Simulation, previous: pb.PostgreSQLBackup | None, stanza: str, found: dict[str, int], flag: bool | None
+    simulation: SimulatedCluster,
+    previous: pb.PostgreSQLBackup | None,
+    stanza: str,
+    found: dict[str, int],
+    flag: bool | None,
 ) -> bool:
     """Run ``backup setup``, and return the ``readOnly`` that the store has afterward."""
     database, take_overs = manifest("PostgreSQL", "pg", "db", cluster="15/main"), list[bool]()
@@ -38,8 +44,8 @@ def set_up(
         take_overs.append(call.arguments["take_over"])
         return {"needs_restart": False, "is_foreign": False, "backups": 1} | found
 
-    simulation.agents.run_step = run_step
-    simulation.run(
+    simulation.nodes.run_command = reply_to_steps(run_step)
+    simulation.complete(
         postgresql_backup.set_up_backups(
             simulation.client, "db", lambda spec: setattr(spec, "stanza", stanza), print, read_only=flag
         )

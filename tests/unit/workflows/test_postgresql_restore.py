@@ -18,8 +18,10 @@ from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.postgresql.lookup import Database, find_database
 from hasys.workflows.postgresql.restore import Restore, choose_node
 from hasys.workflows.timed_stops import STOP_SECONDS
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_nodes import reply_to_steps
 from tests.support.messages import has_message, pattern
-from tests.support.workflows.cluster import Simulation, group_manifest, manifest
+from tests.support.workflows.manifests import group_manifest, manifest
 
 COMPLETE = RecoveryResult("full", "1", 3, "0/3000060")
 
@@ -65,7 +67,7 @@ def test_a_restore_needs_a_repository_and_upgraded_members(unfit: Database) -> N
 class Servers:
     """The nodes of a group that runs on n2, on which a restore to the end of the WAL is prepared."""
 
-    def __init__(self, simulation: Simulation) -> None:
+    def __init__(self, simulation: SimulatedCluster) -> None:
         self.simulation = simulation
         self.steps: list[str] = []
         """The steps that the nodes have run, and the changes that the restore has requested."""
@@ -77,14 +79,14 @@ class Servers:
         resource = manifest("PostgreSQL", "pg", "db", cluster="15/main", backup=backup)
         simulation.apply(group_manifest("db", "n2", "n3", "n1"), resource)
         assert (self.record.primary, self.record.partner) == ("n2", "n3")
-        simulation.agents.run_step, simulation.client.after_call = self._run_step, self._record_request
+        simulation.nodes.run_command, simulation.after_request = reply_to_steps(self._run_step), self._record_request
 
     @property
     def record(self) -> pb.Copies:
         return self.simulation.group("db").status.copies["pg"]
 
     def install(self, node: str, prepared: RecoveryResult = COMPLETE) -> RecoveryResult:
-        client, run = self.simulation.client, self.simulation.run
+        client, run = self.simulation.client, self.simulation.complete
         return run(Restore(run(find_database(client, "db")), node, RecoveryTarget()).install(client, prepared))
 
     def _record_request(self, request: object) -> None:
@@ -101,12 +103,12 @@ class Servers:
         if action == "restore-commit" and self.starts_during_commit:
             await run_operation_or_raise(self.simulation.admin, pb.OperationSpec(type="Start", group="db"), 10)
         else:
-            self.simulation.agents.servers[node].restore = action
+            self.simulation.nodes.servers[node].restore = action
         return replace(COMPLETE, is_complete=self.incomplete_from not in self.steps)
 
 
 @pytest.fixture
-def cluster(simulation: Simulation) -> Servers:
+def cluster(simulation: SimulatedCluster) -> Servers:
     return Servers(simulation)
 
 
@@ -129,7 +131,7 @@ def test_a_restore_that_became_incomplete_after_its_confirmation_is_not_installe
 def test_an_incomplete_restore_is_installed_once_it_is_confirmed(cluster: Servers) -> None:
     """The leader lets a node without all commits take over only if no node with them is available."""
     for node in ("n2", "n3"):
-        cluster.simulation.agents.cut_power(node, boots=False)
+        cluster.simulation.nodes.cut_power(node, boots=False)
     cluster.simulation.sleep(5)
     cluster.incomplete_from = "restore-prepare"
     assert not (cluster.install("n1", replace(COMPLETE, is_complete=False))).is_complete

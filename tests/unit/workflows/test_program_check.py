@@ -11,21 +11,21 @@ from hasys.resources.application.process import DEFAULT_PATH
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.program_check import SEARCH_PATH, find_missing_programs
-from tests.support.workflows.cluster import Simulation
+from tests.support.cli.simulated_cluster import SimulatedCluster
 
 PROGRAMS = {"n1": ("/usr/sbin/nginx", "/opt/app/run"), "n2": ("/opt/app/run",)}
 
 
 @pytest.fixture
-def cluster(simulation: Simulation) -> Simulation:
+def cluster(simulation: SimulatedCluster) -> SimulatedCluster:
     """Return a cluster in which n3 is unreachable."""
 
     def list_paths(request: api_pb2.InventoryRequest) -> api_pb2.InventoryResponse:
         facts = (api_pb2.PathFacts(path=path, executable=path in PROGRAMS[request.node]) for path in request.paths)
         return api_pb2.InventoryResponse(paths=facts)
 
-    simulation.serve_nodes("Inventory", list_paths)
-    simulation.agents.cut_power("n3", boots=False)
+    simulation.answer_diagnostic("Inventory", list_paths)
+    simulation.nodes.cut_power("n3", boots=False)
     simulation.sleep(5)
     return simulation
 
@@ -40,11 +40,11 @@ def _group(run: str) -> list[pb.Object]:
     return load([("text", text)]).objects
 
 
-def _nodes_lacking(cluster: Simulation, run: str, base: Sequence[pb.Object] = ()) -> list[str]:
-    return [line.split()[0] for line in cluster.run(find_missing_programs(cluster.client, _group(run), base))]
+def _nodes_lacking(cluster: SimulatedCluster, run: str, base: Sequence[pb.Object] = ()) -> list[str]:
+    return [line.split()[0] for line in cluster.complete(find_missing_programs(cluster.client, _group(run), base))]
 
 
-def test_program_is_searched_as_the_node_would_start_it(cluster: Simulation) -> None:
+def test_program_is_searched_as_the_node_would_start_it(cluster: SimulatedCluster) -> None:
     assert SEARCH_PATH == DEFAULT_PATH
     assert _nodes_lacking(cluster, "{command: [ngnix]}") == ["n1", "n2"]
     assert _nodes_lacking(cluster, "{command: [nginx]}") == ["n2"]
@@ -52,6 +52,6 @@ def test_program_is_searched_as_the_node_would_start_it(cluster: Simulation) -> 
     assert _nodes_lacking(cluster, "{command: [run], env: {PATH: /opt/app}}") == []
 
 
-def test_program_among_the_data_or_in_the_base_is_not_checked(cluster: Simulation) -> None:
+def test_program_among_the_data_or_in_the_base_is_not_checked(cluster: SimulatedCluster) -> None:
     assert _nodes_lacking(cluster, "{command: [/srv/data/run]}") == []
     assert _nodes_lacking(cluster, "{command: [nginx, -v]}", _group("{command: [nginx]}")) == []

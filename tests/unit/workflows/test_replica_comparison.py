@@ -15,8 +15,9 @@ from hasys.workflows import replica_progress
 from hasys.workflows.node_calls import CallUnfinished
 from hasys.workflows.volumes import repair
 from tests.support.cli import virtual_time
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message, pattern
-from tests.support.workflows.cluster import Simulation, group_manifest, manifest
+from tests.support.workflows.manifests import group_manifest, manifest
 
 pytestmark = pytest.mark.anyio
 
@@ -26,19 +27,23 @@ pytestmark = pytest.mark.anyio
     [(None, [1, 2, 3, 3], [3600] * 4), (5400, [1], [3600, 1800]), (60, [], [60])],
 )
 def test_directory_comparison_is_awaited_until_it_stalls_or_its_timeout_ends(
-    simulation: Simulation, timeout: float | None, done: list[int], calls: list[int], monkeypatch: pytest.MonkeyPatch
+    simulation: SimulatedCluster,
+    timeout: float | None,
+    done: list[int],
+    calls: list[int],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     simulation.apply(group_manifest("shop"), manifest("ReplicatedDirectory", "files", "shop", path="/srv/shop"))
     sizes = iter(done)
 
     def verify_some_more(*_: object, **__: object) -> None:
-        with simulation.agents.editing(Ref("ReplicatedDirectory", "shop", "files")) as status:
+        with simulation.nodes.editing(Ref("ReplicatedDirectory", "shop", "files")) as status:
             status.copies["n1"].directory.others["n2"].verification.bytes_done = next(sizes, 0)
         raise CallUnfinished("n1", "")
 
     monkeypatch.setattr(replica_progress, "call_step", call := AsyncMock(side_effect=verify_some_more))
     with pytest.raises(CallUnfinished):
-        simulation.run(replica_progress.compare_replicas(simulation.client, "shop", "n1", "", timeout))
+        simulation.complete(replica_progress.compare_replicas(simulation.client, "shop", "n1", "", timeout))
     assert [made.kwargs["timeout"] for made in call.call_args_list] == calls
 
 

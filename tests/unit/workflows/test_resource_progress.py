@@ -14,17 +14,18 @@ from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.resource_progress import ResyncWatch, timeout_unless_progressing
 from tests.support.asyncio_backend import anyio_backend  # noqa: F401
-from tests.support.workflows.cluster import web_manifests
-from tests.support.workflows.store import Store
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.workflows.manifests import web_manifests
 
 pytestmark = pytest.mark.anyio
 
 
-async def report_progress_for_a_day(store: Store) -> None:
+async def report_progress_for_a_day(store: SimulatedCluster) -> None:
     """Afterward the status keeps changing, but shows no progress."""
     for minute in range(1, 2000):
-        address = Ref("VirtualIP", "web", "web-ip")
-        store.set_status(address, node="n1", state="Stopping", message=f"minute {minute}", progress=min(minute, 1440))
+        with store.nodes.editing(Ref("VirtualIP", "web", "web-ip")) as status:
+            status.node, status.state = "n1", "Stopping"
+            status.message, status.progress = f"minute {minute}", min(minute, 1440)
         await anyio.sleep(60)
 
 
@@ -32,7 +33,7 @@ async def report_progress_for_a_day(store: Store) -> None:
     ("timeout", "group", "waited"), [(IdleTimeout(90), "web", 86430), (IdleTimeout(90), "db", 90), (90.0, "web", 90)]
 )
 async def test_idle_timeout_counts_from_the_last_progress_of_its_group(timeout: float, group: str, waited: int) -> None:
-    store = Store()
+    store = SimulatedCluster(is_idle=True)
     await store.client.apply(web_manifests())
     began, agent = anyio.current_time(), asyncio.create_task(report_progress_for_a_day(store))
     with pytest.raises(TimeoutError):

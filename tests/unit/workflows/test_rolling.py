@@ -20,8 +20,10 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.rolling import plan as plans
 from hasys.workflows.rolling import runner
 from hasys.workflows.rolling.runner import RollingCallbacks, RollingRunner
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.cli.simulated_nodes import reply_to_steps
 from tests.support.messages import has_message, pattern
-from tests.support.workflows.cluster import Simulation, group_manifest, manifest
+from tests.support.workflows.manifests import group_manifest, manifest
 
 PLAN = RollingPlan(("patch",), None, ("n1", "n2", "w"))
 TIMEOUT_SECONDS = 10.0
@@ -30,14 +32,14 @@ TIMEOUT_SECONDS = 10.0
 class Members:
     """The servers n1 and n2, the witness w, and the group ``db`` on n1. ``log`` has the actions that took effect."""
 
-    def __init__(self, simulation: Simulation) -> None:
-        self.simulation, self.agents, self.plan = simulation, simulation.agents, PLAN
+    def __init__(self, simulation: SimulatedCluster) -> None:
+        self.simulation, self.nodes, self.plan = simulation, simulation.nodes, PLAN
         self.log: list[str] = []
         self.results: dict[str, JobReport] = {}
         """The result of the command, by node. It succeeds by default."""
         self._jobs: set[str] = set()
         self._drained: set[str] = set()
-        self.agents.run_step = self._run_job_step
+        self.nodes.run_command = reply_to_steps(self._run_job_step)
         simulation.machine.subscribe(lambda *_: self._record_drains())
         simulation.apply(group_manifest("db"), manifest("SystemdUnit", "server", "db", unit="mariadb.service"))
 
@@ -58,11 +60,11 @@ class Members:
         """Continue from the plan that was saved last."""
         callbacks = RollingCallbacks(lambda plan: setattr(self, "plan", plan), print, print)
         plan = replace(self.plan, **changes)
-        self.simulation.run(RollingRunner(self.simulation.client, plan, TIMEOUT_SECONDS, callbacks).run())
+        self.simulation.complete(RollingRunner(self.simulation.client, plan, TIMEOUT_SECONDS, callbacks).run())
 
 
 @pytest.fixture
-def cluster(simulation: Simulation, monkeypatch: pytest.MonkeyPatch) -> Members:
+def cluster(simulation: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> Members:
     monkeypatch.setattr(runner, "REBOOT_PROBE_SECONDS", 0.0)
     monkeypatch.setattr(StoreMetrics, "get", lambda *_: mpb.NodeFigures())  # The simulated agents report none.
     return Members(simulation)
@@ -109,7 +111,7 @@ def test_lost_reply_does_not_run_the_command_twice(cluster: Members) -> None:
         if isinstance(request, api.CreateOperationRequest) and request.spec.command and losses:
             raise losses.pop()
 
-    cluster.simulation.client.after_call = lose_reply
+    cluster.simulation.after_request = lose_reply
     cluster.run()
     assert not losses
     assert cluster.log.count("patch n2") == 1
@@ -125,7 +127,7 @@ def test_command_that_outlasts_the_timeout_is_awaited_on_continuation(cluster: M
 
 
 def test_group_that_fails_on_the_patched_node_may_return_to_the_unpatched_one(cluster: Members) -> None:
-    cluster.agents.end_starts("server", "n2", state="Failed")
+    cluster.nodes.end_starts("server", "n2", state="Failed")
     with pytest.raises(Refused):
         cluster.run()
     assert cluster.log[-2:] == ["drain n1", "undrain n1"]
@@ -136,17 +138,17 @@ def test_group_that_fails_on_the_patched_node_may_return_to_the_unpatched_one(cl
 
 
 def test_next_member_waits_for_redundancy_but_not_for_differences(cluster: Members) -> None:
-    cluster.agents.lagging.add("n2")
+    cluster.nodes.lagging.add("n2")
     cluster.simulation.apply(manifest("ReplicatedDirectory", "data", "db", path="/srv/data"))
     with pytest.raises(TimedOut, match=pattern("rolling.not_redundant", group="db")):
         cluster.run()
     assert cluster.log == []
-    cluster.agents.lagging.clear()
-    with cluster.agents.editing(Ref("Group", "", "db")) as status:
+    cluster.nodes.lagging.clear()
+    with cluster.nodes.editing(Ref("Group", "", "db")) as status:
         versions = {node: pb.Fact(attributes={"version": version}) for node, version in (("n1", "11"), ("n2", "10"))}
         status.comparison.differences.add(key="package:mariadb-server", required=True, nodes=versions)
     cluster.simulation.sleep(1)
-    (view,) = cluster.simulation.run(cluster.simulation.admin.status()).groups
+    (view,) = cluster.simulation.complete(cluster.simulation.admin.status()).groups
     assert (view.redundant, view.only_differences) == (False, True)
     cluster.run()
     assert cluster.plan.is_finished
@@ -156,7 +158,7 @@ def test_next_member_waits_for_redundancy_but_not_for_differences(cluster: Membe
 def test_reboot_waits_for_a_member_that_became_unavailable_during_the_command(cluster: Members, state: str) -> None:
     """The reboot would cost the quorum. A drained member may be about to reboot in a run from another machine."""
     if state == "Lost":
-        cluster.agents.cut_power("n2", boots=False)
+        cluster.nodes.cut_power("n2", boots=False)
         cluster.simulation.sleep(5)
     else:
         cluster.simulation.operate("Drain", node="n2")
@@ -165,7 +167,7 @@ def test_reboot_waits_for_a_member_that_became_unavailable_during_the_command(cl
         cluster.run(node="w", step=plans.REBOOT, pending=("n1",), done=("n2",))
     assert cluster.log == []
     if state == "Lost":
-        cluster.agents.boot("n2")
+        cluster.nodes.boot("n2")
     else:
         cluster.simulation.operate("Undrain", node="n2")
     cluster.log.clear()

@@ -22,8 +22,8 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.support.api.failover_events import event, lost_node_events
 from tests.support.asyncio_backend import anyio_backend  # noqa: F401
+from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.store.controller_harness import config
-from tests.support.workflows.store import Store
 
 pytestmark = pytest.mark.anyio
 
@@ -49,11 +49,11 @@ class RecordingExporter(Exporter):
 
 async def export_events(before: Sequence[pb.Event], after: Sequence[pb.Event]) -> RecordingExporter:
     """Watch a cluster that has the events ``before`` and later gets the events ``after``. Return the exporter."""
-    exporter, store = RecordingExporter(), Store()
-    store.record(*before)
+    exporter, store = RecordingExporter(), SimulatedCluster(is_idle=True)
+    store.put(*before)
     task = asyncio.create_task(TelemetryCollector(store.client, exporter).watch_events())
     await asyncio.sleep(1)
-    store.record(*after)
+    store.put(*after)
     await asyncio.sleep(2 * SETTLE_SECONDS)
     task.cancel()
     await asyncio.wait([task])
@@ -96,13 +96,13 @@ async def test_steps_on_different_nodes_and_plain_stop_are_separate_reconciles()
     assert exporter.reconciles == [["ResourceStopped"], ["ForeignAddressRemoved"]]
 
 
-def lose_leader(store: Store, monkeypatch: pytest.MonkeyPatch, uncommitted: Sequence[pb.Event]) -> None:
+def lose_leader(store: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, uncommitted: Sequence[pb.Event]) -> None:
     """Make the store that of a member without a leader, whose agent holds these events."""
     observation = NodeObservation("n1", agent=store_pb2.Observation(events=uncommitted))
     monkeypatch.setattr(local_observer, "observe", AsyncMock(return_value=observation))
     observer = local_observer.LocalObserver(config())
-    store.service("Resources").find_observer = lambda: observer
-    store.service("Status")._add_local_groups = observer.add_to_status
+    store.resources.find_observer = lambda: observer
+    store.status_service._add_local_groups = observer.add_to_status
     store.engine.elect(None)
 
 
@@ -111,7 +111,7 @@ async def test_failover_without_a_leader_is_exported_at_once_and_not_again(monke
     for number, each in enumerate(events):
         each.id = f"id{number}"
         each.ClearField("metadata")
-    store, exporter = Store(), RecordingExporter()
+    store, exporter = SimulatedCluster(is_idle=True), RecordingExporter()
     telemetry = TelemetryCollector(store.client, exporter)
     task = asyncio.create_task(telemetry.watch_events())
     await asyncio.sleep(1)
@@ -121,20 +121,19 @@ async def test_failover_without_a_leader_is_exported_at_once_and_not_again(monke
     assert "failover" in [timeline.kind for timeline in exporter.timelines]
     exported = list(exporter.timelines)
     store.engine.elect("w")
-    store.record(*events)
+    store.put(*events)
     await asyncio.sleep(2 * SETTLE_SECONDS)
     task.cancel()
     assert (exporter.counted, exporter.timelines) == ([each.reason for each in events], exported)
 
 
 async def test_status_is_cached_across_scrapes_and_cleared_when_unavailable() -> None:
-    client, exporter, requests = Store().client, RecordingExporter(), list[object]()
-    client.after_call = requests.append
-    telemetry = TelemetryCollector(client, exporter)
+    store, exporter = SimulatedCluster(is_idle=True), RecordingExporter()
+    telemetry = TelemetryCollector(store.client, exporter)
     await asyncio.gather(*(telemetry.refresh_status() for _ in range(5)))
-    assert requests == [api.StatusRequest()]
+    assert store.requests == [api.StatusRequest()]
     assert exporter.status is not None
-    client.error = Unavailable("nobody")
-    fresh = TelemetryCollector(client, exporter)
+    store.fail_requests(Unavailable("nobody"))
+    fresh = TelemetryCollector(store.client, exporter)
     await fresh.refresh_status()
     assert exporter.status is None

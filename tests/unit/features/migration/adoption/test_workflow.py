@@ -11,25 +11,26 @@ from hasys.api.server.call_context import CommandWriter, service_methods
 from hasys.features.migration import workflow as adoption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.workflows.cluster import Simulation, group_manifest, manifest, simulation, web_manifests  # noqa: F401
+from tests.support.cli.fixtures import simulation  # noqa: F401
+from tests.support.cli.simulated_cluster import SimulatedCluster
+from tests.support.workflows.manifests import group_manifest, manifest, web_manifests
 
 
 @pytest.fixture
-def cluster(simulation: Simulation) -> Simulation:  # noqa: F811
+def cluster(simulation: SimulatedCluster) -> SimulatedCluster:  # noqa: F811
     """Return a cluster that has adopted the group ``web`` together with the fence agent of n1."""
-    resources = simulation.methods["/hasys.v1.Resources/Apply"].serve.__self__
-    service = AdoptionsService(simulation.machine, CommandWriter(simulation.engine, "w"), resources)
+    service = AdoptionsService(simulation.machine, CommandWriter(simulation.engine, "w"), simulation.resources)
     simulation.methods.update((method.path, method) for method in service_methods(service, "Adoptions"))
     request = api.BeginAdoptionRequest(
         objects=[*web_manifests(), manifest("Fencing", "n1", agent="fence_ipmilan")],
         adoption=pb.Adoption(product="pacemaker", id="a1", nodes=["n1", "n2"], holders={"web": "n1"}),
     )
-    simulation.run(simulation.admin.call("/hasys.v1.Adoptions/Begin", request, api.ApplyResponse, 5))
+    simulation.complete(simulation.admin.call("/hasys.v1.Adoptions/Begin", request, api.ApplyResponse, 5))
     assert complete_steps(simulation) == "Adopted"
     return simulation
 
 
-def complete_steps(cluster: Simulation) -> str:
+def complete_steps(cluster: SimulatedCluster) -> str:
     """Report each step of the nodes as done, and return the phase in which the handover ends."""
     for _ in range(10):
         cluster.sleep(1)
@@ -38,18 +39,18 @@ def complete_steps(cluster: Simulation) -> str:
             request = api.ReportAdoptionRequest(
                 node=node, id="a1", attempt=progress.attempt, step=progress.next_step(node)
             )
-            cluster.run(cluster.admin.call("/hasys.v1.Adoptions/Report", request, api.ReportAdoptionResponse, 5))
+            cluster.complete(cluster.admin.call("/hasys.v1.Adoptions/Report", request, api.ReportAdoptionResponse, 5))
     return cluster.group("web").status.adoption.phase
 
 
-def revert(cluster: Simulation) -> None:
-    cluster.run(adoption.begin_reversal(cluster.admin, "a1", dry_run=False))
+def revert(cluster: SimulatedCluster) -> None:
+    cluster.complete(adoption.begin_reversal(cluster.admin, "a1", dry_run=False))
     assert complete_steps(cluster) == "Reverted"
 
 
-def test_record_from_before_the_reversal_is_not_taken_for_its_end(cluster: Simulation) -> None:
+def test_record_from_before_the_reversal_is_not_taken_for_its_end(cluster: SimulatedCluster) -> None:
     """The watch begins before the reversal is stored, like one on a server that lags behind the leader."""
-    known = cluster.run(adoption.begin_reversal(cluster.client, "a1", dry_run=True))
+    known = cluster.complete(adoption.begin_reversal(cluster.client, "a1", dry_run=True))
     wait = cluster.loop.create_task(adoption.wait_until_final(cluster.client, known, 60, lambda _: None))
     cluster.sleep(1)
     revert(cluster)
@@ -60,7 +61,7 @@ def test_record_from_before_the_reversal_is_not_taken_for_its_end(cluster: Simul
     ("others", "deleted"), [((), {"Fencing/n1", "Group/web"}), ((group_manifest("db"),), {"Group/web"})]
 )
 def test_fencing_stays_while_other_groups_rely_on_it(
-    cluster: Simulation, others: tuple[pb.Object, ...], deleted: set[str]
+    cluster: SimulatedCluster, others: tuple[pb.Object, ...], deleted: set[str]
 ) -> None:
     def stored() -> set[str]:
         return {str(ref_of(obj)) for kind in ("Fencing", "Group") for obj in cluster.machine.list(kind)}
@@ -69,5 +70,5 @@ def test_fencing_stays_while_other_groups_rely_on_it(
     for other in others:
         cluster.apply(other)
     before = stored()
-    cluster.run(adoption.delete_reverted_objects(cluster.client, "a1", 10))
+    cluster.complete(adoption.delete_reverted_objects(cluster.client, "a1", 10))
     assert before - stored() == deleted
