@@ -155,7 +155,8 @@ class SimulatedNodes:
                 await self._changed.wait()
                 await asyncio.sleep(0.05)
                 self._changed.clear()
-                for name in {*self.holders, *(obj.group.metadata.name for obj in self._machine.list("Group"))}:
+                stored = (obj.group.metadata.name for obj in self._machine.list("Group"))
+                for name in sorted({*self.holders, *stored}):
                     if not self._hangs(name):
                         self._reconcile(name)
                 for operation in (obj.operation for obj in self._machine.list("Operation")):
