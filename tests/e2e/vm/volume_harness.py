@@ -7,6 +7,7 @@ The commands run on the host, and their steps run in two guests as agents would 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import sys
 import time
 from collections.abc import Iterator
@@ -16,9 +17,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.kinds import wrap
 from hasys.cli import cluster_connection
 from hasys.cli.main import app
+from hasys.config import Member
 from hasys.model.drbd_volume_config import (
     ReplicaPlan,
     VolumePlan,
@@ -26,48 +28,39 @@ from hasys.model.drbd_volume_config import (
     render_resource_file,
     render_unit,
 )
-from hasys.model.errors import NotFound
-from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.e2e.vm.drbd_guests import PORT, DrbdEnv
 from tests.e2e.vm.guests import NET, NODES, missing_prerequisite
-from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.simulated_cluster import Process, SimulatedCluster
 from tests.support.messages import has_message
 
 
-class GuestBackedCluster(FakeCluster):
-    """A fake cluster whose nodes are the guests. An operation has finished when the request for it returns."""
+class GuestBackedClient(Process):
+    """A client of an idle simulated cluster whose nodes are the guests.
 
-    def __init__(self, env: DrbdEnv) -> None:
-        super().__init__()
-        self._env = env
-        for number, name in enumerate(NODES, 1):
-            node = pb.Node(metadata=pb.Metadata(name=name))
-            node.spec.addresses.append(f"{NET}.{number}")
-            self.put(node)
+    An operation is not stored, and has finished when the request for it returns, however slow the guest is.
+    """
+
+    def __init__(self, cluster: SimulatedCluster, env: DrbdEnv) -> None:
+        super().__init__(cluster)
+        self._env, self._numbers = env, itertools.count(1)
 
     async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
-        self.operations.append(spec)
         began = time.monotonic()
         output, status = await asyncio.to_thread(self._env.run_step, spec.node, *spec.command)
         elapsed = f"{time.monotonic() - began:5.1f} s"
         print(f"{elapsed}: {spec.node} {spec.command[3]}: {status} {output}"[:200], file=sys.__stderr__)
         operation = pb.Operation(spec=spec)
-        operation.metadata.name = f"run-{len(self.operations)}"
+        operation.metadata.name = f"run-{next(self._numbers)}"
         operation.status.run.exited, operation.status.run.exit_code = True, status
         operation.status.run.output = output
         operation.status.state = "Failed" if status else "Succeeded"
         return operation
 
-    async def delete(self, ref: Ref) -> api.DeleteResponse:
-        response = await super().delete(ref)
-        del self.objects[ref]
-        return response
 
-    async def status(self, group: str = "") -> api.StatusResponse:
-        if group and Ref("Group", "", group) not in self.objects:
-            raise NotFound(f"Group {group!r} does not exist")
-        return api.StatusResponse()
+async def connect_to_guests(env: DrbdEnv) -> GuestBackedClient:
+    servers = (Member(name, "Voter", (f"{NET}.{number}",)) for number, name in enumerate(NODES, 1))
+    return GuestBackedClient(SimulatedCluster((*servers, Member("w", "Witness", ("192.0.2.4",))), is_idle=True), env)
 
 
 @contextmanager
@@ -76,7 +69,7 @@ def two_guests(directory: Path, env_class: type[DrbdEnv] = DrbdEnv) -> Iterator[
     if unmet := missing_prerequisite():
         pytest.skip(unmet)
     env = env_class(directory)
-    cluster = GuestBackedCluster(env)
+    client = asyncio.run(connect_to_guests(env))
     try:
         for name in NODES:
             env.guests[name].start()
@@ -84,7 +77,7 @@ def two_guests(directory: Path, env_class: type[DrbdEnv] = DrbdEnv) -> Iterator[
             env.wait_boot(name)
             env.start_step_server(name)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("hasys.cli.cluster_connection.connect", lambda: cluster)
+            patch.setattr("hasys.cli.cluster_connection.connect", lambda: client)
             yield env
     finally:
         env.close()
@@ -127,7 +120,7 @@ def set_up_volume(env: DrbdEnv) -> None:
         group.spec.nodes.add(name=name, priority=100 - number)
     volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="r0", group="db"))
     volume.spec.drbd_resource, volume.spec.device, volume.spec.mount_point = "r0", "/dev/drbd0", "/srv/data"
-    cluster_connection.connect().put(group, volume)  # type: ignore[attr-defined]  # This is the fake cluster of the fixture.
+    asyncio.run(cluster_connection.connect().apply([wrap(group), wrap(volume)]))
     assert env.run_driver("n1", "start")["state"] == "Running"
 
 
