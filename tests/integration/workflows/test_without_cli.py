@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from itertools import groupby
 
 import pytest
 
@@ -53,7 +52,8 @@ def test_site_switchover_reports_progress_through_its_callback(simulation: Simul
     assert client.steps == []
     simulation.complete(execute_site_switchover(client, plan, stop_timeout=120, timeout=300, on_progress=lines.append))
     # The move is requested until the group has stopped.
-    assert [change for change, _ in groupby(list_changes(simulation))] == ["Stop db", "move to dr"]
+    stop, *moves = list_changes(simulation)
+    assert (stop, set(moves)) == ("Stop db", {"move to dr"})
     assert [line.split()[0] for line in lines] == ["busan"]
     status = simulation.group("db").status
     assert (simulation.machine.primary_site, status.phase, status.assignment.node) == ("busan", "Running", "dr")

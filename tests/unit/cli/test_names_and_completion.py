@@ -132,6 +132,11 @@ def test_events_can_be_selected_by_group_node_or_resource(
     assert [line.split()[2] for line in result.stdout.splitlines()[1:]] == reasons
 
 
+def test_labels_select_objects_if_an_older_server_ignores_them(hasys: Run, populated_cluster: SimulatedCluster) -> None:
+    populated_cluster.before_request = lambda request: request.ClearField("labels")
+    assert hasys("get", "groups", "-l", "team=post", "-o", "name").stdout == "Group/mail\n"
+
+
 def test_target_node_can_be_positional_but_must_not_contradict_option(
     hasys: Run, populated_cluster: SimulatedCluster
 ) -> None:

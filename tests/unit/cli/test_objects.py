@@ -343,7 +343,8 @@ def test_moving_group_is_listed_as_assigned_and_not_as_active(hasys: Run, store:
 
 
 def test_node_list_omits_columns_that_only_status_knows(hasys: Run, store: SimulatedCluster) -> None:
-    assert "VERSION" not in hasys("get", "nodes", "-o", "wide").stdout
+    heading, *rows = hasys("get", "nodes", "-o", "wide").stdout.splitlines()
+    assert ("VERSION" in heading, len(rows)) == (False, 3)
 
 
 def test_watch_rows_align_with_table_columns(hasys: Run, store: SimulatedCluster) -> None:

@@ -26,7 +26,11 @@ def web(simulated: SimulatedCluster) -> None:
 
 @pytest.fixture
 def gated(simulated: SimulatedCluster) -> SimulatedCluster:
-    """Add the node n3 to the group. A precondition keeps the group from it."""
+    """Add the node n3 to the group. A precondition keeps the group from it. The last failover took 900 ms."""
+    for reason, milliseconds in (("FailoverStarted", 600), ("GroupRunning", 300)):
+        event = pb.Event(reason=reason, regarding={"kind": "Group", "name": "web"}, epoch=1)
+        event.duration.FromMilliseconds(milliseconds)
+        simulated.put(event)
     simulated.add_member(Member("n3", "Voter", ("192.0.2.3",)))
     simulated.apply(
         manifest_of(
@@ -55,7 +59,7 @@ def test_what_if_simulates_loss_of_each_node(hasys: Run, gated: SimulatedCluster
     assert result.exit_code == 0, result.output
     assert result.stdout.splitlines() == [
         "LOST   GROUP  NOW  THEN  EXPECTED  AT MOST  REASON",
-        "n1     web    n1   n2    1.155s    1.155s   " + reason(f"n1: Lost, no keep-alive; {gate}"),
+        "n1     web    n1   n2    900ms     1.155s   " + reason(f"n1: Lost, no keep-alive; {gate}"),
         "n2     web    n1   n1    -         -        " + reason(f"n2: Lost, no keep-alive; {gate}"),
         "n3     web    n1   n1    -         -        " + reason("quorum would be lost without n1: n3 unreachable"),
         "spare  -      -    -     -         -        " + english("cli_what_if.no_change"),
@@ -70,7 +74,7 @@ def test_json_contains_every_field_of_forecast(hasys: Run, gated: SimulatedClust
     alone = f"n1: Lost, no keep-alive; n3: {preconditions['n3']}"
     assert forecast["groups"] == [
         {"name": "web", "node": "n1", "target": "n2", "reason": "", "alone": alone,
-         "obstacles": preconditions, "gates": preconditions, "expected": "1.155s", "longest": "1.155s"},
+         "obstacles": preconditions, "gates": preconditions, "expected": "900ms", "longest": "1.155s"},
     ]  # fmt: skip
 
 

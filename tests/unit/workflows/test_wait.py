@@ -152,9 +152,9 @@ def test_deletion_timeout_names_node_that_may_still_hold_object(simulation: Simu
     simulation.complete(simulation.admin.create_operation(pb.OperationSpec(type="Switchover", group="web", node="n1")))
     simulation.sleep(1)
     with simulation.nodes.editing(ADDRESS) as status:
-        status.state = "Stopped"
+        status.state, status.node = "Stopped", "n1"  # The warning must name the other node.
     simulation.complete(simulation.admin.delete(ADDRESS))
-    state = english("object_wait.state_on_node", state="Stopped", node="n2")
+    state = english("object_wait.state_on_node", state="Stopped", node="n1")
     warning = english("object_wait.previous_node_may_hold", node="n2")
     expected = pattern("object_wait.being_deleted", detail=f": {state}; {warning}")
     with pytest.raises(TimedOut, match=expected):

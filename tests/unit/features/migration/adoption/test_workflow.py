@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema.adoption_records import progress_of
-from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.server.adoptions_service import AdoptionsService
 from hasys.api.server.call_context import CommandWriter, service_methods
 from hasys.features.migration import workflow as adoption
@@ -58,10 +58,10 @@ def test_record_from_before_the_reversal_is_not_taken_for_its_end(cluster: Simul
 
 
 @pytest.mark.parametrize(
-    ("others", "deleted"), [((), {"Fencing/n1", "Group/web"}), ((group_manifest("db"),), {"Group/web"})]
+    ("others", "deleted"), [((), ["Fencing/n1", "Group/web"]), ((group_manifest("db"),), ["Group/web"])]
 )
 def test_fencing_stays_while_other_groups_rely_on_it(
-    cluster: SimulatedCluster, others: tuple[pb.Object, ...], deleted: set[str]
+    cluster: SimulatedCluster, others: tuple[pb.Object, ...], deleted: list[str]
 ) -> None:
     def stored() -> set[str]:
         return {str(ref_of(obj)) for kind in ("Fencing", "Group") for obj in cluster.machine.list(kind)}
@@ -71,4 +71,5 @@ def test_fencing_stays_while_other_groups_rely_on_it(
         cluster.apply(other)
     before = stored()
     cluster.complete(adoption.delete_reverted_objects(cluster.client, "a1", 10))
-    assert before - stored() == deleted
+    assert [str(Ref.of_key(request.key)) for request in cluster.sent(api.DeleteRequest)] == deleted
+    assert before - stored() == set(deleted)
