@@ -242,5 +242,15 @@ async def _describe_blocker(cluster: Client, group: str) -> str:
             + (r.message and concat(": ", get_prose(r, "message")))
             for r in in_transition
         ]
-        return join_texts("; ", [*(get_prose(g, "reason") for g in status.groups if g.reason), *parts])
+        reasons = (get_prose(g, "reason") for g in status.groups if g.reason and not _waits_for_resource_to_stop(g))
+        return join_texts("; ", [*reasons, *parts])
     return ""
+
+
+def _waits_for_resource_to_stop(group: api.GroupView) -> bool:
+    """Return whether a resource explains why the group is still stopping.
+
+    The group's reason then only repeats that. The resource is the better source, because an older leader leaves it
+    out of the reason.
+    """
+    return group.phase == "Stopping" and any(r.state == "Stopping" and r.message for r in group.resources)

@@ -182,15 +182,23 @@ def test_timeout_reports_blocking_resource(hasys: Run, simulated: SimulatedClust
     simulated.after(1, report_stopping)
     result = hasys("switchover", "web", "--timeout", "5s")
     assert result.exit_code == 4
-    reason = simulated.get("Group", "web").status.reason
-    assert reason.startswith("stopping on n1, then starting on n2")
-    blocker = f"{reason}; Application/web-app is Stopping on n1: ignores SIGTERM"
+    assert result.stderr.count("ignores SIGTERM") == 1
+    blocker = "Application/web-app is Stopping on n1: ignores SIGTERM"
     assert has_message(
         result.stderr,
         "operation_wait.still_pending",
         description="switchover of web",
         state=f"Running ({blocker})",
         name=last_name(simulated),
+    )
+
+
+def test_timeout_reports_reason_of_group_while_no_resource_is_stopping(hasys: Run, simulated: SimulatedCluster) -> None:
+    simulated.nodes.hang()
+    result = hasys("switchover", "web", "--timeout", "5s")
+    assert result.exit_code == 4
+    assert has_message(
+        result.stderr, "operation_wait.still_pending", state="Running (stopping on n1, then starting on n2)"
     )
 
 
