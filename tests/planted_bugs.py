@@ -276,6 +276,16 @@ PAST_FAULTS = {
             "sim/test_directories_change_map.py",
         ),
     ),
+    "rejected-batch-drops-ranges": Fault(
+        "0.5.0",
+        "A replica at another site never received the logged writes of a batch for which it had no space.",
+        Bug(
+            "directories/protocol/async_sender.py",
+            "if self.phase == BatchPhase.COMPARING and self._base is not None:",
+            "if False:",
+            "sim/test_async_replication_regressions.py",
+        ),
+    ),
     "memory-table-excuses-all": Fault(
         "0.5.0",
         "One MEMORY table made a replay of MariaDB's binary logs ignore missing rows in all tables.",

@@ -143,3 +143,19 @@ def test_batch_that_a_power_loss_interrupts_is_applied_again_without_the_primary
     remote.boot()
     world.run(5)
     assert (world.read_text("f", REMOTE_NODE), remote.metadata_dir.durable.metadata.joining) == ("second", False)
+
+
+def test_batch_that_is_rejected_during_its_comparison_loses_no_write() -> None:
+    """A new primary knows only the logged extents, which leave its dirty set while they are being compared."""
+    world = ScriptedTwoSiteWorld()
+    world.write("f", "x" * 400, 8)
+    world.wait_for_remote("first   " + "x" * 400)
+    world.cut_off("n1", "n2")
+    world.write("f", "y" * 400, 8)
+    world.move_group("n2")
+    world.wait_until_in_sync()
+    world.remote_node.spools[""].capacity = 1
+    world.partitions.clear()
+    world.run(10)
+    world.remote_node.spools[""].capacity = 1 << 30
+    world.wait_for_remote("first   " + "y" * 400)

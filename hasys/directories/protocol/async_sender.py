@@ -231,6 +231,8 @@ class AsyncSender:
 
     def on_batch_rejected(self, reason: str) -> None:
         """Abort the current batch, because the remote replica has no space for it."""
+        if self.phase == BatchPhase.COMPARING and self._base is not None:
+            self._drop_dirty_set()  # The comparison has taken the ranges from the log out of it.
         if self.phase != BatchPhase.IDLE:
             self._abort_batch(reason)
 
