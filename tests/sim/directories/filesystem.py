@@ -242,13 +242,17 @@ class FakeObjectStore:
         return inode.names
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
+        if parent not in self._open_objects and id in self._open_objects:
+            location = self.location(id)
+            if location is not None and (location.parent, location.name) == (parent, name):
+                return self._add_reference(id, self._inode_number(id))  # A real store keeps the parent addressable.
         number = self._names(parent).get(name)
         if number is None:
             raise ApplyError(f"{id.hex()} is not there")
         if self.disk.tree.inodes[number].id != id:
             raise IdMismatchError(f"{id.hex()} is not there")
-        self._add_reference(id, number)
         self._locations[id] = parent, name
+        return self._add_reference(id, number)
 
     def _add_reference(self, id: ObjectId, number: int) -> None:
         reference = self._open_objects.setdefault(id, [number, 0])
@@ -301,7 +305,10 @@ class FakeObjectStore:
         return None if number is None else self._entry(name, number)
 
     def inode_number(self, directory: ObjectId, name: bytes) -> int:
-        return self._names(directory)[name]
+        number = self._names(directory).get(name)
+        if number is None:
+            raise ApplyError("no such file")
+        return number
 
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         inodes, children = self.disk.tree.inodes, self._names(directory)
