@@ -286,6 +286,26 @@ PAST_FAULTS = {
             "sim/test_async_replication_regressions.py",
         ),
     ),
+    "unreadable-counts-as-removed": Fault(
+        "0.5.0",
+        "A resync or a batch left out the files that the primary had failed to list or open.",
+        Bug(
+            "directories/storage/file_access_by_id.py",
+            "_ERROR_TYPES.get(error.errno, AccessError)",
+            "_ERROR_TYPES.get(error.errno, ApplyError)",
+            "integration/directories/test_bulk_io.py",
+        ),
+    ),
+    "subvolume-hides-its-neighbors": Fault(
+        "0.5.0",
+        "A resync left out other entries of a directory that contained a Btrfs subvolume.",
+        Bug(
+            "directories/storage/bulk_io.py",
+            "in (errno.ENOENT, errno.EXDEV):",
+            "== errno.ENOENT:",
+            "integration/directories/test_bulk_io.py",
+        ),
+    ),
     "memory-table-excuses-all": Fault(
         "0.5.0",
         "One MEMORY table made a replay of MariaDB's binary logs ignore missing rows in all tables.",

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import count, takewhile
 from unittest.mock import Mock, patch
 
 import pytest
@@ -15,7 +16,7 @@ from hasys.directories.protocol import resync_journal, resync_moved_objects, res
 from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
-from hasys.directories.protocol.storage_interfaces import ApplyError
+from hasys.directories.protocol.storage_interfaces import AccessError, ApplyError
 from tests.sim.directories.connections import skip_serialization
 from tests.sim.directories.scripted import ROOT, ScriptedWorld
 from tests.sim.seeds import SEED_MULTIPLIER
@@ -203,7 +204,7 @@ def test_no_move_hides_an_object(name: str, write_back: bool, max_moved: int, mo
     monkeypatch.setattr(resync_moved_objects, "MAX_MOVED_OBJECTS", max_moved)
     with skip_serialization():
         world = SteppedWorld(RESYNCS[name], write_back)
-        length = next(count for count in range(1, 2000) if not world.step())
+        length = next(steps for steps in range(1, 2000) if not world.step())
         stride = max(length // (2 * SEED_MULTIPLIER), 1)
         cases = [
             (steps, move)
@@ -256,6 +257,31 @@ def test_failed_lookup_loses_neither_the_change_nor_the_moved_object(name: str, 
     with patch.object(scan, "_objects", Mock(**{"location.side_effect": error, "entry.side_effect": error})):
         world.perform("rename a/d/e e")
     assert world.ends_identical()
+
+
+def _survives_access_error(resync: Resync, method: str, skipped_calls: int) -> bool | None:
+    """Let one call of the primary's store fail. Return None if the resync and its batch make too few calls."""
+    world = SteppedWorld(resync, write_back=False)
+    objects, calls = world.app().objects, count()
+    original = getattr(objects, method)
+
+    def fail_once(*arguments: object) -> object:
+        if next(calls) == skipped_calls:
+            raise AccessError("too many open files")
+        return original(*arguments)
+
+    world.primary.run_background_step = world._run_step
+    with patch.object(objects, method, fail_once):
+        world.run(8)
+    return world.compare_replicas() if next(calls) > skipped_calls else None
+
+
+@pytest.mark.parametrize("method", ["entries", "locate", "digest"])
+@pytest.mark.parametrize("name", ["search for a link", "recovery with a search"])
+def test_object_that_cannot_be_read_is_not_taken_for_removed(name: str, method: str) -> None:
+    with skip_serialization():
+        results = (_survives_access_error(RESYNCS[name], method, calls) for calls in range(100))
+        assert set(takewhile(lambda result: result is not None, results)) == {True}
 
 
 def test_file_is_searched_for_if_its_new_link_was_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:

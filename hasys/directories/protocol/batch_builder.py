@@ -17,7 +17,7 @@ from hasys.directories.protocol.dirty_set import DirtyFile, DirtySet, contiguous
 from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import AbsentNames, FullListing, Located, PutObject, ToReceiver
 from hasys.directories.protocol.sparse import PUNCH_HOLE, split_at_holes
-from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, DirEntry, ObjectStore
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, AccessError, ApplyError, DirEntry, ObjectStore
 
 ITEMS_PER_STEP = 64
 """The number of names that one step processes."""
@@ -68,6 +68,8 @@ class BatchBuilder:
         try:
             if self._emit_location(directory):
                 entries = self._objects.entries(directory, names)
+        except AccessError:
+            raise
         except ApplyError:  # it was removed; its entries may have been moved out before
             pass
         existing = {entry.name for entry in entries}

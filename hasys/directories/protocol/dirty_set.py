@@ -162,8 +162,13 @@ class DirtySet:
         with suppress(ApplyError):
             location = self._objects.location(id)
             if location is not None:
-                self._objects.locate(id, location.parent, location.name)
-                self._pinned.add(id)
+                self.pin(id, location.parent, location.name)
+
+    def pin(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
+        """Like :meth:`keep_addressable_by_id` for an object with this name, but raises :class:`ApplyError`."""
+        if id not in self._pinned:
+            self._objects.locate(id, parent, name)
+            self._pinned.add(id)
 
     def count(self) -> int:
         """Return the approximate number of dirty pages, files and names."""

@@ -14,7 +14,7 @@ from hasys.directories.protocol.dirty_set import DirtySet
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.protocol.intent_cache import build_record
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, ResyncPlan, extent_ranges
-from hasys.directories.protocol.storage_interfaces import ApplyError, DirEntry, ObjectStore
+from hasys.directories.protocol.storage_interfaces import AccessError, ApplyError, DirEntry, ObjectStore
 
 ITEMS_PER_STEP = 64
 """The number of directory entries that one step processes."""
@@ -95,6 +95,8 @@ class DirtySetRecovery:
                         self._dirty.mark_name_dirty(directory, entry.name)
                     self._mark_entry_if_new_or_logged(directory, entry, is_new)
                 yield 1
+        except AccessError:
+            raise
         except ApplyError:  # removed in the meantime
             return
 
@@ -105,7 +107,7 @@ class DirtySetRecovery:
         if id in self._seen or not (is_new or work is not None or id in self._plan.children):
             return
         self._objects.locate(id, parent, entry.name)
-        self._dirty.keep_addressable_by_id(id)
+        self._dirty.pin(id, parent, entry.name)
         if S_ISDIR(entry.mode):
             self._stack.append((id, is_new))
         else:
@@ -136,6 +138,8 @@ class DirtySetRecovery:
                     elif S_ISDIR(entry.mode) and entry.id not in seen:
                         self._objects.locate(entry.id, directory, entry.name)
                         stack.append(entry.id)
+            except AccessError:
+                raise
             except ApplyError:
                 pass
             if directory != ROOT:

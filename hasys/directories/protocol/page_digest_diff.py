@@ -12,7 +12,7 @@ from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.dirty_set import DIRTY_PAGE_BYTES, DirtySet
 from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import CompareBlock, CompareReply, Located, ToReceiver
-from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectStore
+from hasys.directories.protocol.storage_interfaces import AccessError, ApplyError, ObjectStore
 
 PAGES_PER_COMPARE = 4
 """The number of pages that one comparison covers."""
@@ -71,6 +71,8 @@ class BlockFilter:
             if self._announce_location(id):
                 self._send_compare(CompareBlock(id, start, stop - start, self._objects.digest(id, start, stop - start)))
                 self._pending += 1
+        except AccessError:
+            raise
         except ApplyError:
             pass  # it has lost its last name, and that change is already marked
         return stop - start

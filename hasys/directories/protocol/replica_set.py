@@ -25,6 +25,7 @@ from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.resync_bases import ResyncBases
 from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
 from hasys.directories.protocol.resync_sender import ResyncOptions, ResyncSender
+from hasys.directories.protocol.storage_interfaces import AccessError
 from hasys.directories.protocol.verification import Verifier
 from hasys.directories.protocol.verification_set import VerificationSet
 from hasys.model import compat
@@ -418,24 +419,31 @@ class ReplicaSet:
         Returns False if nothing can be done until a message arrives or the next tick.
         """
         busy = self.verifications.step(under_load)
-        for peer in self.peers.values():
-            if peer.state == PeerState.ASYNC and peer.async_sender is not None:
-                busy = bool(peer.async_sender.step(self.limits)) or busy
-        for peer in self._stream.receivers:
-            if peer.join is None or peer.state != PeerState.RESYNCING or not peer.can_send_resync_data(self.limits):
-                continue
-            peer.join.listing_size = LISTING_SIZE_UNDER_LOAD if under_load else LISTING_SIZE
-            followed, sent = peer.followed, peer.join.step()
-            if sent is None and peer.async_sender is not None:
-                self._finish_async_resync(peer, peer.async_sender)
-            elif sent is None:
-                self._finish_resync(peer)
-            elif sent:
-                peer.byte_budget -= sent
-                busy = True
-            if peer.followed != followed:
-                self.update_required_replicas()
+        for peer in list(self.peers.values()):
+            try:
+                busy = self._step_replica(peer, under_load) or busy
+            except AccessError as error:  # The next connection starts again from the write-intent log.
+                self._backoff.record_drop(peer.node, self.now)
+                self._drop_out_of_sync_replica(peer, f"{error} (on {self._replica.node})")
         return busy
+
+    def _step_replica(self, peer: Peer, under_load: bool) -> bool:
+        """Do one step of a replica's batch or resync, and return whether it has made progress."""
+        if peer.state == PeerState.ASYNC and peer.async_sender is not None:
+            return bool(peer.async_sender.step(self.limits))
+        if peer.join is None or peer.state != PeerState.RESYNCING or not peer.can_send_resync_data(self.limits):
+            return False
+        peer.join.listing_size = LISTING_SIZE_UNDER_LOAD if under_load else LISTING_SIZE
+        followed, sent = peer.followed, peer.join.step()
+        if sent is None and peer.async_sender is not None:
+            self._finish_async_resync(peer, peer.async_sender)
+        elif sent is None:
+            self._finish_resync(peer)
+        else:
+            peer.byte_budget -= sent
+        if peer.followed != followed:
+            self.update_required_replicas()
+        return bool(sent)
 
     def _finish_resync(self, peer: Peer) -> None:
         """Require a resynced replica to acknowledge every write, and send it the final checkpoint to acknowledge."""

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from hasys.directories.protocol.changes import ROOT, ObjectId
 from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import Forgotten, Located, ToReceiver
-from hasys.directories.protocol.storage_interfaces import ApplyError, DirEntry, ObjectStore
+from hasys.directories.protocol.storage_interfaces import AccessError, ApplyError, DirEntry, ObjectStore
 
 
 class ObjectLocations:
@@ -35,6 +35,8 @@ class ObjectLocations:
         """
         try:
             self._objects.locate(entry.id, parent, entry.name)
+        except AccessError:
+            raise
         except ApplyError:
             return False
         self._send(Located(entry.id, parent, entry.name))  # always sent: an earlier attempt may have failed there
@@ -59,6 +61,8 @@ class ObjectLocations:
         if entry.id not in self.hard_links:
             try:
                 self._objects.locate(entry.id, parent, entry.name)
+            except AccessError:
+                raise
             except ApplyError:
                 return
         self.hard_links.setdefault(entry.id, set()).add((parent, entry.name))

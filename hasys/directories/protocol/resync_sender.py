@@ -67,6 +67,7 @@ from hasys.directories.protocol.resync_queue import (
 )
 from hasys.directories.protocol.storage_interfaces import (
     SMALL_FILE_BYTES,
+    AccessError,
     ApplyError,
     DigestDepth,
     DirEntry,
@@ -219,7 +220,8 @@ class ResyncSender:
     def step(self) -> int | None:
         """Do a small amount of work, and return the number of bytes sent.
 
-        Returns 0 if replies or reads have to complete first, and None if the resync is complete.
+        Returns 0 if replies or reads have to complete first, and None if the resync is complete. After an
+        :class:`AccessError`, the resync cannot continue.
         """
         may_request = self._pending_listings + self._blocks.pending_compares < self.window
         sent = self._blocks.step(may_request, self.window)
@@ -378,6 +380,8 @@ class ResyncSender:
             names = self._reader.take_names(self.listing_size)
             present = self._objects.existing_names(directory.id, names) if directory.partial else names
             entries = self._objects.entries(directory.id, present, directory.depth)
+        except AccessError:
+            raise
         except ApplyError:  # removed in the meantime, on both replicas
             self._reader.remove(directory)
             return self._finish_directory(directory)
@@ -487,9 +491,12 @@ class ResyncSender:
         return 1
 
     def _still_has_name(self, directory: DirectoryScan, entry: DirEntry) -> bool:
-        with suppress(ApplyError):  # the application has removed the directory
+        try:
             return getattr(self._objects.entry(directory.id, entry.name), "id", b"") == entry.id
-        return False
+        except AccessError:
+            raise
+        except ApplyError:  # the application has removed the directory
+            return False
 
     # ---- moved objects
 
@@ -612,6 +619,8 @@ class ResyncSender:
         """Send everything about an object except its data. Return False if it no longer has this name."""
         try:
             self._objects.locate(entry.id, directory.id, entry.name)
+        except AccessError:
+            raise
         except ApplyError:
             return False  # it was moved, and that change is replicated as usual
         if missing:

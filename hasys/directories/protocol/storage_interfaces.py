@@ -33,7 +33,14 @@ class ApplyError(HasysError):
     """This replica cannot perform an operation that succeeded on the primary."""
 
 
-class NoSpaceError(ApplyError):
+class AccessError(ApplyError):
+    """The operating system has refused an operation on an object that may well exist.
+
+    A caller that takes other errors to mean that the application has moved or removed the object must pass this one on.
+    """
+
+
+class NoSpaceError(AccessError):
     """The replica's disk is full."""
 
 

@@ -104,8 +104,10 @@ class BulkIO:
             for name in names:
                 try:
                     stat = self._stat_with_primary_mtime(fd, name)
-                except FileNotFoundError:
-                    continue
+                except OSError as error:
+                    if error.errno in (errno.ENOENT, errno.EXDEV):  # The worker does not serve a Btrfs subvolume.
+                        continue
+                    raise
                 kind = stat.st_mode >> 12
                 links, size = (1, 0) if kind == DIRECTORY else (stat.st_nlink, stat.st_size if kind == FILE else 0)
                 entry = DirEntry(name, b"", stat.st_mode, links, size)

@@ -40,6 +40,7 @@ from hasys.directories.protocol.changes import (
     XattrChanged,
 )
 from hasys.directories.protocol.storage_interfaces import (
+    AccessError,
     ApplyError,
     DigestDepth,
     DirEntry,
@@ -63,6 +64,12 @@ DISK_ERROR_PREFIX = "the disk answers"
 """The start of the message for an operation that failed because of the replica's disk."""
 DISK_FAILURE_ERRNOS = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, 117}
 """The errors that indicate a failed disk rather than an invalid change. 117 (EUCLEAN) means a corrupt file system."""
+_ERROR_TYPES: Mapping[int | None, type[ApplyError]] = {
+    errno.ENOSPC: NoSpaceError,
+    errno.EDQUOT: NoSpaceError,
+    errno.ENOENT: ApplyError,
+    errno.ESTALE: ApplyError,  # The tree's error for an object that has lost its last name.
+}
 _MIN_ENTRY_BYTES = 16
 """About what a short name adds to the size of a directory on ext4, XFS and btrfs."""
 
@@ -497,8 +504,7 @@ class DiskStore:
             self._on_failed(f"{DISK_ERROR_PREFIX}: {error.strerror}")
         if error.errno != errno.ENOENT:
             self._writeback.require_full_sync()  # A write may have failed partway, before it was recorded.
-        kind = NoSpaceError if error.errno in (errno.ENOSPC, errno.EDQUOT) else ApplyError
-        return kind(f"{DISK_ERROR_PREFIX}: {error.strerror}")
+        return _ERROR_TYPES.get(error.errno, AccessError)(f"{DISK_ERROR_PREFIX}: {error.strerror}")
 
 
 def as_path(target: int | bytes) -> bytes:

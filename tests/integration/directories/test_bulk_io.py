@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import random
 import struct
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -13,7 +15,13 @@ from hasys.directories import native
 from hasys.directories.fs.tree import ID_XATTR, Tree
 from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import ROOT, Attributes, Created, Written
-from hasys.directories.protocol.storage_interfaces import SMALL_FILE_BYTES, ApplyError, DigestDepth, ObjectState
+from hasys.directories.protocol.storage_interfaces import (
+    SMALL_FILE_BYTES,
+    AccessError,
+    ApplyError,
+    DigestDepth,
+    ObjectState,
+)
 from hasys.directories.storage.file_access_by_id import DiskStore
 from tests.support.directories.inline_loop import InlineLoop
 
@@ -80,6 +88,29 @@ def test_links_and_directories_have_digests(disk: DiskStore, tmp_path: Path) -> 
     for entry in entries:
         assert entry.digest == object_diff.digest(read_state(disk, entry.name, entry.id)), entry
     assert disk.list_names(ROOT, directories_only=True) == [b"folder"]
+
+
+def test_subvolume_hides_no_other_entry(disk: DiskStore, tmp_path: Path) -> None:
+    """A Btrfs subvolume is a directory with another device number."""
+    (tmp_path / "file").touch()
+    (tmp_path / "subvolume").mkdir()
+    disk.locate(disk.entries(ROOT, [b"subvolume"])[0].id, ROOT, b"subvolume")  # The fast path leaves it to Python.
+    real_stat = os.stat
+
+    def stat(name: bytes, *, dir_fd: int, follow_symlinks: bool) -> os.stat_result:
+        status = real_stat(name, dir_fd=dir_fd, follow_symlinks=follow_symlinks)
+        return os.stat_result((*status[:2], status.st_dev + 1, *status[3:])) if name == b"subvolume" else status
+
+    with patch.object(os, "stat", stat):
+        assert [entry.name for entry in disk.entries(ROOT, [b"file", b"subvolume"], DigestDepth.DATA)] == [b"file"]
+
+
+def test_refused_access_differs_from_a_missing_name(disk: DiskStore) -> None:
+    with pytest.raises(ApplyError) as missing:
+        disk.locate(FIRST_ID, ROOT, b"f")
+    assert not isinstance(missing.value, AccessError)
+    with patch.object(os, "stat", side_effect=OSError(errno.ENOMEM, "no memory")), pytest.raises(AccessError):
+        disk.locate(FIRST_ID, ROOT, b"f")
 
 
 def test_create_file_leaves_an_existing_name_unchanged(disk: DiskStore, tmp_path: Path) -> None:
