@@ -5,9 +5,11 @@ The number in a test's name is the number under which the design flaw was record
 
 from __future__ import annotations
 
+from hasys.directories.protocol.connected_replica_state import PeerState
 from tests.proofs import proves
 from tests.sim.directories.scripted_sites import ScriptedTwoSiteWorld
 from tests.sim.directories.sites import REMOTE_NODE
+from tests.sim.directories.takeover import data_blocks
 
 pytestmark = proves("A25")
 
@@ -159,3 +161,20 @@ def test_batch_that_is_rejected_during_its_comparison_loses_no_write() -> None:
     world.run(10)
     world.remote_node.spools[""].capacity = 1 << 30
     world.wait_for_remote("first   " + "y" * 400)
+
+
+def test_batch_waits_for_a_standby_that_is_about_to_join_the_in_sync_set() -> None:
+    """Otherwise that Standby could become the primary after a power loss, with less than the remote replica has."""
+    world = ScriptedTwoSiteWorld()
+    standby, peers = world.nodes["n2"], world.app().primary.peers
+    standby.crash()
+    world.write("f", "second")
+    world.run(10)
+    standby.disk.sync_seconds = 3.0
+    standby.boot()
+    deadline = world.clock.now + 30
+    while "n2" not in peers or peers["n2"].state != PeerState.FINALIZING:
+        assert world.clock.step() < deadline
+    world.write("f", "third")
+    world.wait_for_remote("third")
+    assert b"thir" in data_blocks(standby.disk.durable)

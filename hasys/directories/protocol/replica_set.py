@@ -508,8 +508,8 @@ class ReplicaSet:
         )
 
     def is_durable(self, name: bytes) -> bool:
-        """Return whether the named checkpoint is durable on all in-sync replicas."""
-        nodes = {self._replica.node, *self._in_sync_set.needed()}
+        """Return whether the named checkpoint is durable on all replicas that are in sync or about to be."""
+        nodes = {self._replica.node, *self._in_sync_set.needed(), *(peer.node for peer in self._pending.needed)}
         return not self._pending.blocked and all(self.checkpoints.is_durable_on(node, name) for node in nodes)
 
     # ---- checkpoints of asynchronous replicas
