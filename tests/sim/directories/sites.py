@@ -124,11 +124,10 @@ class TwoSiteWorld(World):
             if node is not self.remote_node:
                 node.process.alive = node.up = False
         self.remote_node.disk.full = self.remote_node.disk.failing = False
-        self.remote_node.process.suspended_until = 0.0
         if self.remote_node.up and self.rng.random() < 0.5:
             self.remote_node.crash()
         self.remote_node.boot()
-        super().run(5)
+        super().run(5 + max(0.0, self.remote_node.process.suspended_until - self.clock.now))
         metadata = self.remote_node.metadata_dir.current.metadata
         if self.was_consistent and (metadata.joining or not metadata.until):
             raise Violation("the copy had a whole state, and has none")

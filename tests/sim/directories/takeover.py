@@ -36,6 +36,8 @@ class TakeoverModel:
         """The history of each node, while the histories differ."""
         self.awaiting_metadata = False
         """Whether there is no primary and the store has yet to receive the replica metadata of both nodes."""
+        self.unreported_taker = ""
+        """The node that took over in an earlier period without quorum, until the store records a change."""
         self._quorum_lost_at = 0.0
         self._common_history = world.history
         """The history at the last contact between the nodes."""
@@ -61,6 +63,7 @@ class TakeoverModel:
     def lose_quorum(self, seconds: float, partitioned: bool) -> None:
         """Start a period without quorum, caused by a partition or by one node being powered off."""
         world, store = self.world, self.world.store
+        self.unreported_taker = store.taken_over_by or self.unreported_taker
         store.alone, store.token_holder, store.taken_over_by = True, store.node, ""
         self._quorum_lost_at = world.clock.now
         if not self.histories and not self._reported:
@@ -167,6 +170,7 @@ class TakeoverModel:
             return
         store, self._reported = self.world.store, isinstance(change, Report)
         store.arbiter_marks &= {store.copy_set.writer}
+        self.unreported_taker = ""
         if isinstance(change, Add):
             self._discarded_histories.clear()
         if self.histories:

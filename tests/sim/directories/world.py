@@ -474,7 +474,7 @@ class World:
     # ---- Invariants
 
     def check(self) -> None:
-        copy_set, taker = self.store.copy_set, self.store.taken_over_by
+        copy_set, taker = self.store.copy_set, self.store.taken_over_by or self.takeover.unreported_taker
         if self.takeover.awaiting_metadata:
             return
         if self.takeover.histories:
