@@ -80,14 +80,12 @@ class History:
         kinds = ("size", "block", "mode", "tags")
         return {c: v[-1][0] for c, v in branch.values.items() if c[0] in kinds and c[1] == id}
 
-    def changed_cells(self) -> set[Cell]:
-        return {cell for branch in self.branches for cell in branch.values}
-
-    def release(self, cells: Iterable[Cell]) -> None:
-        """End the guarantees for cells that were overwritten in another history, until they are written again."""
-        for cell in cells:
-            self.acked.pop(cell, None)
-            self.synced.pop(cell, None)
+    def release(self, other: History, forked_at: int) -> None:
+        """End the guarantees from before a fork that the other history has overwritten, until the next write."""
+        changed_at = {cell: values[-1][0] for branch in other.branches for cell, values in branch.values.items()}
+        for guarantees in (self.acked, self.synced):
+            for cell in [c for c, index in guarantees.items() if index <= forked_at and index < changed_at.get(c, 0)]:
+                del guarantees[cell]
 
     def confirm(self, index: int) -> None:
         branch, cells = self._cells[index]

@@ -46,6 +46,8 @@ class TakeoverModel:
         """The store's record as the node that takes over knows it."""
         self._common_blocks: set[bytes] = set()
         self._fork_count = 0
+        self._forked_at = 0
+        """The index of the last change before the latest fork."""
         self._discarded_histories: dict[str, History] = {}
         """The history of a node whose replica is not authoritative, until that replica has been resynced."""
         self._reported = False
@@ -108,7 +110,7 @@ class TakeoverModel:
         # The last primary may have made and replicated further changes after the quorum was lost.
         is_same_primary = len(current.branches) == len(common.branches)
         (current if is_same_primary else common).check(state, common.acked, f"{node.name} takes over without")
-        self._fork_count += 1
+        self._fork_count, self._forked_at = self._fork_count + 1, current.index
         self._common_blocks = data_blocks(node.disk.tree)
         fork = History()
         fork.index, fork.branches, fork.acked = (
@@ -178,7 +180,7 @@ class TakeoverModel:
             self._discarded_histories = self.histories
             for name in self.histories.keys() & store.copy_set.members.keys():
                 # The winner acknowledged nothing alone, so the other replica is as good, with its own writes.
-                self.world.history.release(self.histories[name].changed_cells())
+                self.world.history.release(self.histories[name], self._forked_at)
             self.histories = {}
             self.world.nodes[store.copy_set.writer].diverged_blocks.clear()
 
