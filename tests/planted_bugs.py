@@ -271,7 +271,7 @@ PAST_FAULTS = {
         "A resync left out the writes that it had postponed below a directory that was renamed before it began.",
         Bug(
             "directories/protocol/resync_sender.py",
-            "work.hard_linked or not (self._first_pass or id in self._deleted)",
+            "work.hard_linked or not (self._first_pass or id in self._deleted or id in self._next.trees)",
             "work.hard_linked",
             "sim/test_directories_change_map.py",
         ),

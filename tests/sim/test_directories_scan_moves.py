@@ -12,8 +12,9 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from hasys.directories.protocol import resync_journal, resync_moved_objects, resync_next_pass
+from hasys.directories.protocol import resync_journal, resync_moved_objects, resync_next_pass, resync_sender
 from hasys.directories.protocol.changes import Written
+from hasys.directories.protocol.connected_replica_state import Peer
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.storage_interfaces import AccessError, ApplyError
@@ -292,6 +293,25 @@ def test_file_is_searched_for_if_its_new_link_was_forgotten(monkeypatch: pytest.
     for command in ("link a/d/e/f f", "link a/g g", "remove a/d/e/f"):
         world.perform(command)
     assert len(world.sender._links._records) == 1
+    assert world.ends_identical()
+
+
+@pytest.mark.parametrize("is_in_its_pass", [False, True])
+@pytest.mark.parametrize("commands", [("remove z/w", "create z/v", "remove z/v"), ("link z/w z/y/w", "remove z/w")])
+def test_postponed_write_causes_no_search_if_its_file_is_removed_or_moved(
+    commands: tuple[str, ...], is_in_its_pass: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A busy application deletes more files during a long pass than the resync remembers."""
+    monkeypatch.setattr(resync_sender, "MAX_REMEMBERED_DELETIONS", 1)
+    world = SteppedWorld(Resync(is_full=False), write_back=False)
+    world.perform("create z/w")
+    with patch.object(Peer, "is_resync_backlog_full", return_value=True):
+        world.perform("write z/w late")
+    while is_in_its_pass and world.sender._first_pass:
+        assert world.step()
+    for command in commands:
+        world.perform(command)
+    assert not any(world.step() and world.sender._full_scan for _ in range(200))
     assert world.ends_identical()
 
 

@@ -23,6 +23,7 @@ class NextPass:
         self.moved: dict[ObjectId, IntentRecord] = {}
         """The latest name of each moved object that has work or leads to work."""
         self._followed: set[ObjectId] = set()
+        self._deleted: set[ObjectId] = set()
 
     def add(self, record: IntentRecord) -> None:
         """Schedule work."""
@@ -36,6 +37,15 @@ class NextPass:
         if has_work or latest.id in self._followed:
             self.moved[latest.id] = latest
             self._followed.update(latest.ancestors, (latest.id,))
+
+    def on_deleted(self, id: ObjectId) -> None:
+        """Note that an object has lost its last name."""
+        if id in self._followed:
+            self._deleted.add(id)
+
+    def drop_deleted(self) -> None:
+        """Drop the records of deleted objects, for which the pass would otherwise search the whole tree."""
+        self.records = {record: None for record in self.records if record.id not in self._deleted}
 
     def follow_moves(self) -> bool:
         """Add records with the latest names. Return whether a search is needed, because an ancestor has moved."""

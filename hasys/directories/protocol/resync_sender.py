@@ -257,6 +257,7 @@ class ResyncSender:
         self.clean_passes = 0 if self._pass_failed else self.clean_passes + 1
         self._failed_passes, self._pass_failed = self._failed_passes + 1 if self._pass_failed else 0, False
         self.backoff = min(0.01 * 2.0 ** min(self._failed_passes, 16), 2.0) if self._failed_passes > 3 else self.backoff
+        self._next.drop_deleted()
         self._full_scan_next |= self._next.follow_moves()
         remaining = self.plan.work.items()
         not_found = {id: work for id, work in remaining if self._needs_search(id, work)}
@@ -271,9 +272,10 @@ class ResyncSender:
     def _needs_search(self, id: ObjectId, work: ObjectWork) -> bool:
         """Return whether an object that this pass has not found may still exist.
 
-        The log has records of objects that are long gone. The work of a later pass is gone only by a recent deletion.
+        The log has records of objects that are long gone. The work of a later pass is gone only by a recent deletion,
+        and needs no search if the next pass compares all of the object anyway.
         """
-        may_exist = work.hard_linked or not (self._first_pass or id in self._deleted)
+        may_exist = work.hard_linked or not (self._first_pass or id in self._deleted or id in self._next.trees)
         return self._full_scan_next or (may_exist and not self._full_scan)
 
     def _create_deferred_links(self) -> None:
@@ -729,6 +731,9 @@ class ResyncSender:
         lost_name = change.id if type(change) is Removed else change.replaced if type(change) is Renamed else b""
         if lost_name and self._objects.is_deleted(lost_name):
             self._moved.release(lost_name)
+            self._next.on_deleted(lost_name)
+            if not self._first_pass:
+                self.plan.work.pop(lost_name, None)
             self._deleted[lost_name] = None
             if len(self._deleted) > MAX_REMEMBERED_DELETIONS:
                 self._deleted.popitem(last=False)
