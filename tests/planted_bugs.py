@@ -306,6 +306,26 @@ PAST_FAULTS = {
             "integration/directories/test_bulk_io.py",
         ),
     ),
+    "aborted-batch-forgets-listing": Fault(
+        "0.5.0",
+        "A replica at another site kept the files of an emptied directory after an aborted batch.",
+        Bug(
+            "directories/protocol/dirty_set.py",
+            "self.names.setdefault(directory, {})",
+            "pass",
+            "sim/test_async_replication_regressions.py",
+        ),
+    ),
+    "removed-link-drops-write": Fault(
+        "0.5.0",
+        "A replica at another site skipped the writes to a file that lost a hard link during the batch.",
+        Bug(
+            "directories/protocol/async_sender.py",
+            "if is_spooled and not self._objects.is_deleted(lost_name):",
+            "if False:",
+            "sim/test_async_replication_regressions.py",
+        ),
+    ),
     "memory-table-excuses-all": Fault(
         "0.5.0",
         "One MEMORY table made a replay of MariaDB's binary logs ignore missing rows in all tables.",

@@ -5,10 +5,17 @@ The number in a test's name is the number under which the design flaw was record
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
+import pytest
+
+from hasys.directories.protocol.async_sender import BatchPhase
+from hasys.directories.protocol.changes import ROOT
 from hasys.directories.protocol.connected_replica_state import PeerState
+from hasys.directories.protocol.messages import PutObject
 from tests.proofs import proves
 from tests.sim.directories.scripted_sites import ScriptedTwoSiteWorld
-from tests.sim.directories.sites import REMOTE_NODE
+from tests.sim.directories.sites import REMOTE_NODE, TwoSiteWorld
 from tests.sim.directories.takeover import data_blocks
 
 pytestmark = proves("A25")
@@ -178,3 +185,40 @@ def test_batch_waits_for_a_standby_that_is_about_to_join_the_in_sync_set() -> No
     world.write("f", "third")
     world.wait_for_remote("third")
     assert b"thir" in data_blocks(standby.disk.durable)
+
+
+def test_emptied_directory_is_still_listed_after_an_aborted_batch() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.create("d", directory=True)
+    world.create("d/old")
+    world.run(10)
+    world.cut_off("n1", "n2")
+    world.remove("d/old")
+    world.move_group("n2")
+    world.wait_until_in_sync()
+    world.remote_node.spools[""].capacity = 1
+    world.partitions.clear()
+    world.run(10)
+    world.remote_node.spools[""].capacity = 1 << 30
+    world.run(10)
+    TwoSiteWorld.compare_replicas(world)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_write_arrives_although_its_hard_link_is_removed_during_the_batch(is_replaced: bool) -> None:
+    world = ScriptedTwoSiteWorld()
+    world.link("f", "g")
+    world.create("other")
+    world.run(10)
+    primary = world.app().primary
+    sender, run_step = primary.async_sender(REMOTE_NODE), primary.run_background_step
+    assert sender is not None
+    world.app().objects.locate(world.object_id("g"), ROOT, b"g")  # The batch then refers to the file by this name.
+    with patch.object(primary, "run_background_step", return_value=False):
+        world.write("g", "second")
+        deadline = world.clock.now + 30
+        while not any(isinstance(message, PutObject) for message in world.nodes["n1"].spools[REMOTE_NODE].messages):
+            assert run_step() or world.clock.step() < deadline
+        assert sender.phase == BatchPhase.SPOOLING
+        assert world.rename("other", "g") if is_replaced else world.remove("g")
+    world.wait_for_remote("second")

@@ -17,7 +17,7 @@ from enum import IntEnum
 from itertools import islice
 
 from hasys.directories.protocol.batch_builder import BatchBuilder
-from hasys.directories.protocol.changes import ROOT, Change, ObjectId, Written
+from hasys.directories.protocol.changes import ROOT, Change, ObjectId, Removed, Renamed, Written
 from hasys.directories.protocol.connected_replica_state import Peer, ReplicationLimits
 from hasys.directories.protocol.dirty_set import ENTRY_BYTES, DirtySet
 from hasys.directories.protocol.dirty_set_recovery import DirtySetRecovery
@@ -137,6 +137,11 @@ class AsyncSender:
         """Add a change to the dirty set."""
         if self._dirty is not None:
             self._dirty.on_change(change)
+            lost_name = change.id if type(change) is Removed else change.replaced if type(change) is Renamed else b""
+            is_spooled = self.phase == BatchPhase.SPOOLING and any(lost_name in dirty.files for dirty in self._passes)
+            if is_spooled and not self._objects.is_deleted(lost_name):
+                # The remote replica writes only to files that have a name in the batch, so it needs another hard link.
+                self._dirty.mark_attributes_dirty(lost_name)
             if self._recovery is not None:
                 try:
                     self._recovery.on_change(change)

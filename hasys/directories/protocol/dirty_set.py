@@ -179,6 +179,8 @@ class DirtySet:
     def add(self, other: DirtySet) -> None:
         """Merge in an older set that could not be sent, and close it."""
         for directory, names in other.names.items():
+            self.keep_addressable_by_id(directory)
+            self.names.setdefault(directory, {})  # A fully listed directory may have no names left.
             for name in names:
                 self.mark_name_dirty(directory, name)
         self.fully_listed |= other.fully_listed
