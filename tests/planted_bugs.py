@@ -326,6 +326,16 @@ PAST_FAULTS = {
             "sim/test_async_replication_regressions.py",
         ),
     ),
+    "delayed-batch-is-discarded": Fault(
+        "0.5.0",
+        "A replica at another site discarded its half-applied batch after a restart, and had no consistent state.",
+        Bug(
+            "directories/protocol/async_receiver.py",
+            "max(message.generation, floor)",
+            "message.generation",
+            "sim/test_async_replication_regressions.py",
+        ),
+    ),
     "memory-table-excuses-all": Fault(
         "0.5.0",
         "One MEMORY table made a replay of MariaDB's binary logs ignore missing rows in all tables.",

@@ -222,3 +222,27 @@ def test_write_arrives_although_its_hard_link_is_removed_during_the_batch(is_rep
         assert sender.phase == BatchPhase.SPOOLING
         assert world.rename("other", "g") if is_replaced else world.remove("g")
     world.wait_for_remote("second")
+
+
+def test_batch_from_before_a_change_of_the_in_sync_set_is_applied_again_after_a_power_loss() -> None:
+    world = ScriptedTwoSiteWorld()
+    remote, sender = world.remote_node, world.app().primary.async_sender(REMOTE_NODE)
+    assert sender is not None
+    world.write("f", "start")
+    world.wait_for_remote("start")  # The next batch is then not due before the write has returned.
+    world.write("f", "second")
+    deadline = world.clock.now + 60
+    while sender.phase != BatchPhase.SENDING:
+        assert world.clock.step() < deadline
+    remote.crash()
+    world.nodes["n2"].crash()
+    assert world.create("g")
+    assert set(world.members()) == {"n1"}
+    remote.boot()
+    while not remote.metadata_dir.durable.metadata.joining:
+        assert world.clock.step() < deadline
+    world.cut_off("n1", "n2")
+    remote.crash()
+    remote.boot()
+    world.run(5)
+    assert (world.read_text("f", REMOTE_NODE), remote.metadata_dir.durable.metadata.joining) == ("second", False)

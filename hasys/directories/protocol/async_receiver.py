@@ -112,7 +112,9 @@ class AsyncReceiver:
 
         ``on_done`` is called once the replica has reached the state of the batch.
         """
-        if not self.add(message):
+        # The in-sync set may have changed since the batch was built. A restart must not take it for a superseded one.
+        floor = self._replica.metadata_store.metadata.floor
+        if not self.add(replace(message, generation=max(message.generation, floor))):
             return False
         self.spooling, self._commit, self._batch_name = False, message, b""
         self._idle_callbacks.append(on_done)
