@@ -336,6 +336,16 @@ PAST_FAULTS = {
             "sim/test_async_replication_regressions.py",
         ),
     ),
+    "recreated-link-stays-empty": Fault(
+        "0.5.0",
+        "A resync sent only the changed part of a file that the replica had lost with one of its hard links.",
+        Bug(
+            "directories/protocol/resync_sender.py",
+            "if entry.id in self._blocks and is_new and entry.links == 1:",
+            "if False:",
+            "sim/test_directories_scan_moves.py",
+        ),
+    ),
     "memory-table-excuses-all": Fault(
         "0.5.0",
         "One MEMORY table made a replay of MariaDB's binary logs ignore missing rows in all tables.",

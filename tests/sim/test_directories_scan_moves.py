@@ -353,3 +353,17 @@ def test_first_batch_does_not_use_a_copy_that_a_failed_rename_has_left_behind() 
     assert not all(world.step() for _ in range(2000))
     world.perform("rename z/y/x/w/v/a a")
     assert world.ends_identical()
+
+
+def test_file_that_loses_its_only_name_on_the_replica_during_its_transfer_is_sent_whole() -> None:
+    """The replica lacks the other hard link, so it has to create the file again."""
+    resync = Resync(is_full=False, is_written=False, missed=("write a/g new!", "link a/g a/d/e/h"))
+    world = SteppedWorld(resync, write_back=False)
+    file = world.object_id("a/g")
+    with patch.object(world.sender._blocks, "step", return_value=None):
+        while file not in world.sender._blocks:
+            assert world.step()
+        world.perform("remove a/g")
+        while world.object_id("a/d/e") not in world.sender._filled:
+            assert world.step()
+    assert world.ends_identical()

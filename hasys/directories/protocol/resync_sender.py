@@ -641,7 +641,10 @@ class ResyncSender:
         pages: Mapping[int, int] | None = None,
     ) -> None:
         """Queue the data of a file for comparison, or for sending if the other replica has none of it."""
-        if entry.id not in self._blocks and self._locations.locate(directory.id, entry):
+        if entry.id in self._blocks and is_new and entry.links == 1:
+            # The other replica has lost the file with another hard link, so the running transfer covers too little.
+            self._next.add(intent_cache.build_record(self._objects, entry.id, 0, ALL_EXTENTS))
+        elif entry.id not in self._blocks and self._locations.locate(directory.id, entry):
             size = self._objects.get_state(entry.id).attributes.size or 0
             is_journaled = self._is_journaled and extents == [(0, ALL_EXTENTS)]
             if (remaining := self._remaining.pop(entry.id, None)) and self._first_pass and not is_new:
