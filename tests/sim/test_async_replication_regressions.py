@@ -246,3 +246,13 @@ def test_batch_from_before_a_change_of_the_in_sync_set_is_applied_again_after_a_
     remote.boot()
     world.run(5)
     assert (world.read_text("f", REMOTE_NODE), remote.metadata_dir.durable.metadata.joining) == ("second", False)
+
+
+def test_batch_of_an_idle_group_does_not_wait_for_a_dead_standby() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.write("f", "start")
+    world.wait_for_remote("start")  # The next batch is then not due before the Standby has died.
+    world.write("f", "second")
+    world.nodes["n2"].crash()
+    world.wait_for_remote("second")
+    assert set(world.members()) == {"n1"}
