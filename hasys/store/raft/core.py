@@ -86,6 +86,7 @@ class RaftCore(RaftState):
             self.tracker.progress = {}
             self.heartbeats.reads.fail_all()
             self.transfer.deadline = None
+            self.elections.had_leader_at = self.now
         self._forget_leader()
         self.raft.become_follower(term)
         self.elections.postpone_own_election()

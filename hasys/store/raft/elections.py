@@ -31,6 +31,8 @@ class Elections:
     def __init__(self, state: RaftState) -> None:
         self._state = state
         self._leader_seen_at = NEVER
+        self.had_leader_at = NEVER
+        """When this member last led or heard from a leader. Only the status uses it."""
         self._attempt = 0
         self._pre_votes: set[str] = set()
         self._votes: set[str] = set()
@@ -100,7 +102,7 @@ class Elections:
         return self._state.is_leader or is_recent
 
     def on_leader_contact(self) -> None:
-        self._leader_seen_at = self._state.now
+        self._leader_seen_at = self.had_leader_at = self._state.now
         self._attempt = 0
         self.restart_timer()
         self._pause_check_at = self._state.now + self._state.timing.election_min - self._state.timing.heartbeat

@@ -579,7 +579,7 @@ def build_status(
     """Return the engine's status. ``path_faults`` holds, for each member, the faults detected outside the engine."""
     # The core's clock advances only with events, and a member that cannot lead has none while its peers are
     # unreachable.
-    silence = core.elections.time_since_leader() + max(0.0, now - core.now)
+    silence = max(now, core.now) - core.elections.had_leader_at
     return EngineStatus(
         role=core.role,
         leader=core.leader,
