@@ -11,7 +11,7 @@ from hasys.model.message_codes import Reason, ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
-from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline
+from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline, last_contact
 from hasys.placement.role_table import GroupSituation
 
 RELEASE_GRACE_SECONDS = 2.0
@@ -48,8 +48,12 @@ def is_peer_unheard(builder: DecisionBuilder) -> bool:
 
     No group can start before the peer's guard has reported. The wait ends when an unheard member counts as lost.
     """
-    is_pair = builder.view.uses_tokens and not builder.view.absent_voter
-    return is_pair and any(builder.get_node_condition(name) is NOT_SEEN_YET for name in builder.nodes)
+    view = builder.view
+    if not view.uses_tokens or view.absent_voter:
+        return False
+    awaited = (n for n in builder.nodes.values() if n.runs_groups and not builder.get_node_condition(n.name).is_lost)
+    # A leader remembers its contacts from earlier terms.
+    return any((contact := last_contact(node, view)) is None or contact < view.leader_since for node in awaited)
 
 
 def blocked_phase_for_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:

@@ -137,13 +137,18 @@ def test_takeover_is_not_reported_as_blocked_while_the_former_active_boots(leade
     assert ("GroupBlocked" in [event.reason for event in decide(view, NOW).events]) is is_blocked
 
 
+NEVER_HEARD = {"last_heard": None, "confirmed": None, "boot_id": ""}
+HEARD_IN_AN_EARLIER_TERM = {"last_heard": NOW - 100, "confirmed": NOW - 100, "armed": False}
+
+
 @pytest.mark.parametrize(("uses_tokens", "elapsed", "epochs"), [(True, 0.0, []), (True, 5.0, [4]), (False, 0.0, [4])])
-def test_fenced_group_of_a_pair_is_not_restarted_before_the_peer_is_heard(uses_tokens, elapsed, epochs) -> None:
-    """The returning node of a pair is often the new leader, and hears its own guard before the one that took over."""
+@pytest.mark.parametrize("peer", [NEVER_HEARD, HEARD_IN_AN_EARLIER_TERM])
+def test_fenced_group_of_a_pair_is_not_restarted_before_the_peer_is_heard(uses_tokens, elapsed, epochs, peer) -> None:
+    """The new leader of a pair may hear the guard of the returning node before the one that took over."""
     view = make_view({}, Assignment("n1", 3), since=NOW)
     nodes = {
         "n1": make_node("n1", NOW + elapsed, released={"web": 3}),
-        "n2": make_node("n2", NOW, last_heard=None, confirmed=None, boot_id=""),
+        "n2": make_node("n2", NOW, **peer),
     }
     view = replace(view, nodes=nodes, uses_tokens=uses_tokens)
     assert [assignment.epoch for assignment in new_assignments(view, NOW + elapsed)] == epochs
