@@ -5,6 +5,7 @@ The number in a test's name is the number under which the design flaw was record
 
 from __future__ import annotations
 
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
@@ -256,3 +257,22 @@ def test_batch_of_an_idle_group_does_not_wait_for_a_dead_standby() -> None:
     world.nodes["n2"].crash()
     world.wait_for_remote("second")
     assert set(world.members()) == {"n1"}
+
+
+def test_batch_for_an_unreachable_site_does_not_drop_the_standby_of_an_idle_group() -> None:
+    world = ScriptedTwoSiteWorld()
+    sender = world.app().primary.async_sender(REMOTE_NODE)
+    assert sender is not None
+    world.write("f", "start")
+    world.wait_for_remote("start")
+    world.write("f", "second")
+    deadline = world.clock.now + 60
+    while sender.phase != BatchPhase.AWAITING_CHECKPOINT:
+        assert world.clock.step() < deadline
+    world.remote_node.crash()
+    sender._context = replace(sender._context, is_durable=lambda name: False)  # The link breaks before the commit.
+    world.run(10)
+    assert sender.phase == BatchPhase.AWAITING_CHECKPOINT
+    world.nodes["n2"].crash()
+    world.run(10)
+    assert set(world.members()) == {"n1", "n2"}

@@ -168,6 +168,11 @@ class AsyncSender:
             idle and self._peer is not None and self._base is not None and self._dirty is not None and not self._dirty
         )
 
+    @property
+    def awaits_checkpoint(self) -> bool:
+        """Whether only the in-sync replicas keep the batch from being committed."""
+        return self.phase == BatchPhase.AWAITING_CHECKPOINT and self._peer is not None
+
     def possible_remote_checkpoints(self) -> tuple[Checkpoint, ...]:
         """Return the checkpoints at which the remote replica may currently be."""
         pending = self._commit.checkpoint if self._commit is not None else None

@@ -12,7 +12,7 @@ from functools import partial
 from typing import NamedTuple
 
 from hasys.directories.protocol import messages, provisional_records, unlogged_changes, verification_report
-from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender, BatchPhase
+from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
 from hasys.directories.protocol.change_map import KnownChanges, RemoteHistory
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.checkpoints import CheckpointManager
@@ -626,8 +626,7 @@ class ReplicaSet:
             return True  # it is at another site
         if node in self.departures and (self.checkpoints.dirty or (peer is None and self._is_app_waiting())):
             return True  # it is shutting down; the replica of an idle group stays, so that it can start alone later
-        is_batch_waiting = any(s.phase == BatchPhase.AWAITING_CHECKPOINT for s in self.async_senders.values())
-        if not (self._is_app_waiting() or is_batch_waiting):
+        if not (self._is_app_waiting() or any(sender.awaits_checkpoint for sender in self.async_senders.values())):
             return False
         if peer is not None and peer.state >= PeerState.RESYNCING:
             return False
