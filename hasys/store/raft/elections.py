@@ -32,7 +32,7 @@ class Elections:
         self._state = state
         self._leader_seen_at = NEVER
         self.had_leader_at = NEVER
-        """When this member last led or heard from a leader. Only the status uses it."""
+        """When this member last led or heard from a leader. The status, and so a site takeover, relies on it."""
         self._attempt = 0
         self._pre_votes: set[str] = set()
         self._votes: set[str] = set()
