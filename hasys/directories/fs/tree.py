@@ -138,13 +138,13 @@ class Tree:
 
     def record_entry(self, parent: Node, name: bytes, device: int, inode: int, kind: int) -> Node:
         """Finish a :meth:`lookup` of a name that is not reserved, given its current status."""
+        if device != self.device:  # A Btrfs subvolume reuses the inode numbers of this file system.
+            raise _make_oserror(errno.EXDEV)
         node = self.nodes.get(inode)
         if node is not None and not node.lookups and not node.refs:
             self.drop_if_unused(node)  # it was looked up, but never referenced
             node = None
         if node is None:
-            if device != self.device:
-                raise _make_oserror(errno.EXDEV)
             node = Node(inode, kind, parent, name, child_exclusion(parent.inner, name, kind == DIRECTORY))
             parent.refs += 1
             self.nodes[inode] = node

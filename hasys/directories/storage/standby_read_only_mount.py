@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from hasys.directories.fuse import mount as fuse
+from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage import bind_mounts, incarnation
 from hasys.linux import selinux
 from hasys.linux.syscalls import call_libc
@@ -214,6 +215,24 @@ def check_replicable(path: str, own_paths: Iterable[str] = (), *, ignore_own_mou
                 "directory_replica.nested_mount",
                 "{point} is mounted inside {path}; replicate it as a separate resource, and do not exclude it",
                 point=inside[0],
+                path=path,
+            )
+        )
+    # A replica that already exists has done without the subvolume, and refusing it would stop its group.
+    if not os.path.exists(f"{path}/{METADATA_DIR}") and file_system_type(path) == "btrfs":
+        _check_subvolumes(path)
+
+
+def _check_subvolumes(path: str) -> None:
+    from hasys.directories.storage.subvolumes import find_subvolume  # Few nodes need it.
+
+    if subvolume := find_subvolume(path):
+        raise Refused(
+            msg(
+                "directory_replica.nested_subvolume",
+                "{subvolume} is a Btrfs subvolume, which cannot be replicated with {path}; move it elsewhere, or "
+                "replace it with an ordinary directory ('cp -a --reflink' needs no space)",
+                subvolume=subvolume,
                 path=path,
             )
         )

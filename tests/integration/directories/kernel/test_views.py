@@ -145,6 +145,43 @@ def test_symlink_missing_directory_and_nested_mount_are_refused_with_a_reason(tm
     standby_read_only_mount.check_replicable(str(tmp_path))
 
 
+def create_subvolume(path: Path) -> None:
+    subprocess.run(["btrfs", "-q", "subvolume", "create", path], check=True)
+
+
+@pytest.mark.parametrize("name", ["inside", "a/b/inside"])
+def test_only_a_new_directory_with_a_subvolume_is_refused(tmp_path: Path, name: str) -> None:
+    with create_environment(tmp_path) as env:
+        env.nodes[0].create_disk(120, "btrfs")
+        disk = env.nodes[0].path
+        (disk / "data/a/b").mkdir(parents=True)
+        (disk / "other").mkdir()
+        for number in range(260):  # more than the kernel lists at once
+            create_subvolume(disk / f"{'other/' * (number % 2)}{number}")
+        standby_read_only_mount.check_replicable(str(disk / "data"))
+        create_subvolume(disk / "data" / name)
+        with pytest.raises(Refused, match=f"^{disk}/data/{name} is a Btrfs subvolume"):
+            standby_read_only_mount.check_replicable(str(disk / "data"))
+        standby_read_only_mount.check_replicable(str(disk / "data" / name))
+        (disk / "data/.hasys").mkdir()
+        standby_read_only_mount.check_replicable(str(disk / "data"))
+
+
+def test_subvolume_is_not_taken_for_the_root_that_has_its_inode_number(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        n1.create_disk(120, "btrfs")
+        (n1.path / ".hasys").mkdir(0o700)
+        (n1.path / "file").write_bytes(b"data")
+        create_subvolume(n1.path / "inside")
+        env.start()
+        env.wait_in_sync(n1, n2)
+        with pytest.raises(OSError, match="cross-device"):
+            (n1.path / "inside/file").read_bytes()
+        assert (n2.path / "file").read_bytes() == b"data"
+        assert not (n2.path / "inside").exists()
+
+
 def test_file_symlinked_parent_and_directory_of_hasys_are_refused_with_a_reason(tmp_path: Path) -> None:
     (tmp_path / "real/data").mkdir(parents=True)
     (tmp_path / "real/file").touch()
