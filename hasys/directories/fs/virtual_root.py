@@ -79,6 +79,12 @@ class VirtualRoot:
                 self.skipped.remove(name.decode())
                 self.on_skipped_changed()
 
+    def retain(self, id: ObjectId) -> bool:
+        if id not in self._roots:
+            return any(disk.retain(id) for disk in self._disks)
+        self.locate(id, ROOT, self._roots[id][0])
+        return True
+
     def forget(self, id: ObjectId) -> None:
         if id not in self._roots:
             for disk in self._disks:

@@ -7,7 +7,6 @@ located until it has been sent.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 from hasys.directories.protocol.changes import (
@@ -23,7 +22,7 @@ from hasys.directories.protocol.changes import (
     Written,
     XattrChanged,
 )
-from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectStore
+from hasys.directories.protocol.storage_interfaces import ObjectStore
 
 DIRTY_PAGE_BYTES = 1 << 14
 """The granularity at which file data is marked as dirty."""
@@ -157,12 +156,8 @@ class DirtySet:
 
     def keep_addressable_by_id(self, id: ObjectId) -> None:
         """Keep a file or directory addressable by its ID, even if it is renamed, until this set is closed."""
-        if id == ROOT or id in self._pinned:
-            return
-        with suppress(ApplyError):
-            location = self._objects.location(id)
-            if location is not None:
-                self.pin(id, location.parent, location.name)
+        if id != ROOT and id not in self._pinned and self._objects.retain(id):
+            self._pinned.add(id)
 
     def pin(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         """Like :meth:`keep_addressable_by_id` for an object with this name, but raises :class:`ApplyError`."""

@@ -127,8 +127,14 @@ class ObjectStore(Protocol):
         Raises :class:`ApplyError` if the name does not belong to that object.
         """
 
+    def retain(self, id: ObjectId) -> bool:
+        """Like :meth:`locate` for an object that is addressable already, but with no system call that could fail.
+
+        Return False, and take no reference, if the object is unknown or deleted.
+        """
+
     def forget(self, id: ObjectId) -> None:
-        """Release the reference from one :meth:`locate`, or from the creation of the object."""
+        """Release the reference from one :meth:`locate` or :meth:`retain`, or from the creation of the object."""
 
     def location(self, id: ObjectId) -> Location | None:
         """Return the location of a located object or of one of its ancestors, or None if it has no name or is the root.

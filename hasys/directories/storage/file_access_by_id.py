@@ -124,6 +124,13 @@ class DiskStore:
                 )
             node.refs += 1
 
+    def retain(self, id: ObjectId) -> bool:
+        node = self.tree.ids.get(id)
+        if node is None or node.name is None:
+            return False
+        node.refs += 1
+        return True
+
     def forget(self, id: ObjectId) -> None:
         node = self.tree.ids.get(id)
         if node is not None and id != STAGING and node is not self.tree.root:

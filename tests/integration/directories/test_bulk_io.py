@@ -15,6 +15,7 @@ from hasys.directories import native
 from hasys.directories.fs.tree import ID_XATTR, Tree
 from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import ROOT, Attributes, Created, Written
+from hasys.directories.protocol.dirty_set import DirtySet
 from hasys.directories.protocol.storage_interfaces import (
     SMALL_FILE_BYTES,
     AccessError,
@@ -111,6 +112,18 @@ def test_refused_access_differs_from_a_missing_name(disk: DiskStore) -> None:
     assert not isinstance(missing.value, AccessError)
     with patch.object(os, "stat", side_effect=OSError(errno.ENOMEM, "no memory")), pytest.raises(AccessError):
         disk.locate(FIRST_ID, ROOT, b"f")
+
+
+def test_written_file_stays_addressable_for_its_batch_when_lookups_fail(disk: DiskStore) -> None:
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    disk.locate(FIRST_ID, ROOT, b"f")
+    dirty = DirtySet(disk)
+    with patch.object(os, "stat", side_effect=OSError(errno.ENOMEM, "no memory")):
+        dirty.record_write(FIRST_ID, 0, 3)
+    disk.forget(FIRST_ID)
+    assert disk.read(FIRST_ID, 0, 3) == b"abc"
+    dirty.close()
+    assert FIRST_ID not in disk.tree.ids
 
 
 def test_create_file_leaves_an_existing_name_unchanged(disk: DiskStore, tmp_path: Path) -> None:

@@ -254,6 +254,14 @@ class FakeObjectStore:
         self._locations[id] = parent, name
         return self._add_reference(id, number)
 
+    def retain(self, id: ObjectId) -> bool:
+        try:
+            if (location := self.location(id)) is not None:
+                self.locate(id, location.parent, location.name)
+        except ApplyError:  # A real store knows no directory that is not located.
+            return False
+        return location is not None
+
     def _add_reference(self, id: ObjectId, number: int) -> None:
         reference = self._open_objects.setdefault(id, [number, 0])
         assert reference[0] == number, f"two objects have the same id: {id.hex()}"
