@@ -262,10 +262,14 @@ class Tree:
             directory = directories.pop()
             directory.refs += 1
             for inode, _, kind, name in list(fs_syscalls.read_directory(self.open(directory), 0, 0)):
-                if inode == node.inode:
-                    self.lookup(directory, name)
-                elif kind == DIRECTORY and name not in (b".", b"..", *RESERVED_NAMES):
-                    directories.append(self.lookup(directory, name)[0])
+                try:
+                    if kind == DIRECTORY and name not in (b".", b"..", *RESERVED_NAMES):
+                        directories.append(self.lookup(directory, name)[0])
+                    elif inode == node.inode:
+                        self.lookup(directory, name)
+                except OSError as error:
+                    if error.errno != errno.EXDEV:  # A Btrfs subvolume has no links to this file system.
+                        raise
             self.unref(directory)
             if node.parent is not None:
                 break

@@ -226,12 +226,23 @@ def check_replicable(path: str, own_paths: Iterable[str] = (), *, ignore_own_mou
 def _check_subvolumes(path: str) -> None:
     from hasys.directories.storage.subvolumes import find_subvolume  # Few nodes need it.
 
-    if subvolume := find_subvolume(path):
+    try:
+        subvolume = find_subvolume(path)
+    except OSError as error:
+        raise Refused(
+            msg(
+                "directory_replica.subvolumes_unknown",
+                "cannot list the Btrfs subvolumes in {path}: {output}",
+                path=path,
+                output=error.strerror,
+            )
+        ) from None
+    if subvolume:
         raise Refused(
             msg(
                 "directory_replica.nested_subvolume",
                 "{subvolume} is a Btrfs subvolume, which cannot be replicated with {path}; move it elsewhere, or "
-                "replace it with an ordinary directory ('cp -a --reflink' needs no space)",
+                "replace it with a copy in an ordinary directory",
                 subvolume=subvolume,
                 path=path,
             )

@@ -14,7 +14,7 @@ import pytest
 from hasys.directories import native
 from hasys.directories.fs.tree import ID_XATTR, Tree
 from hasys.directories.protocol import object_diff
-from hasys.directories.protocol.changes import ROOT, Attributes, Created, Written
+from hasys.directories.protocol.changes import ROOT, Attributes, Created, Removed, Written
 from hasys.directories.protocol.dirty_set import DirtySet
 from hasys.directories.protocol.storage_interfaces import (
     SMALL_FILE_BYTES,
@@ -91,19 +91,34 @@ def test_links_and_directories_have_digests(disk: DiskStore, tmp_path: Path) -> 
     assert disk.list_names(ROOT, directories_only=True) == [b"folder"]
 
 
-def test_subvolume_hides_no_other_entry(disk: DiskStore, tmp_path: Path) -> None:
+def as_subvolume(directory: bytes):
     """A Btrfs subvolume is a directory with another device number."""
-    (tmp_path / "file").touch()
-    (tmp_path / "subvolume").mkdir()
-    disk.locate(disk.entries(ROOT, [b"subvolume"])[0].id, ROOT, b"subvolume")  # The fast path leaves it to Python.
     real_stat = os.stat
 
     def stat(name: bytes, *, dir_fd: int, follow_symlinks: bool) -> os.stat_result:
         status = real_stat(name, dir_fd=dir_fd, follow_symlinks=follow_symlinks)
-        return os.stat_result((*status[:2], status.st_dev + 1, *status[3:])) if name == b"subvolume" else status
+        return os.stat_result((*status[:2], status.st_dev + 1, *status[3:])) if name == directory else status
 
-    with patch.object(os, "stat", stat):
+    return patch.object(os, "stat", stat)
+
+
+def test_subvolume_hides_no_other_entry(disk: DiskStore, tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    (tmp_path / "subvolume").mkdir()
+    disk.locate(disk.entries(ROOT, [b"subvolume"])[0].id, ROOT, b"subvolume")  # The fast path leaves it to Python.
+    with as_subvolume(b"subvolume"):
         assert [entry.name for entry in disk.entries(ROOT, [b"file", b"subvolume"], DigestDepth.DATA)] == [b"file"]
+
+
+def test_search_for_another_hard_link_passes_a_subvolume(disk: DiskStore, tmp_path: Path) -> None:
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    (tmp_path / "subvolume").mkdir()
+    (tmp_path / "other").mkdir()
+    os.link(tmp_path / "f", tmp_path / "other/link")
+    disk.locate(FIRST_ID, ROOT, b"f")
+    disk.apply(Removed(ROOT, b"f", FIRST_ID))
+    with as_subvolume(b"subvolume"):
+        assert disk.location(FIRST_ID).name == b"link"
 
 
 def test_refused_access_differs_from_a_missing_name(disk: DiskStore) -> None:
