@@ -124,7 +124,7 @@ def test_cut_off_program_releases_its_lock_on_another_server(is_unplugged: bool)
             cluster.machine(active).cable(True)
         until(lambda: owner.read_text() == cluster.machine(standby).address(), 30, "the new Active to get the lock")
         if not is_unplugged:  # Otherwise the node may learn of the failover first, which also ends the connection.
-            assert lab.client.address() in cluster.machine(active).log.read_text()
+            until(lambda: lab.client.address() in cluster.machine(active).log.read_text(), 30, "the guard's log line")
 
 
 def test_switch_reboot_restarts_nothing(site: Site) -> None:

@@ -106,13 +106,14 @@ def serving_nodes(status: Status) -> set[str]:
     return {node for node, percent in client_percentages(status).items() if percent}
 
 
-def check_answers(clients: ClientLoad, began: float, *, lost: int = 0) -> Counter[str]:
+def check_answers(clients: ClientLoad, began: float, *, lost: int = 0, power_lost_at: float = 0) -> Counter[str]:
     """Check the requests since ``began``, and count the new connections that each node answered.
 
     At most ``lost`` new connections may have failed, and at most ``lost`` established connections may have broken.
+    A request that a node received just before it lost power is not retransmitted, so its client times out.
     """
     answers = clients.answers_since(began)
-    slowest = max(answers, key=lambda a: a.ended - a.began)
+    slowest = max((a for a in answers if a.node or a.began >= power_lost_at), key=lambda a: a.ended - a.began)
     assert slowest.ended - slowest.began < MAX_WAIT_SECONDS, slowest
     unserved = [a for a in answers if not a.node]
     print(f"\n{len(answers)} answers, the slowest after {slowest.ended - slowest.began:.2f} s, {len(unserved)} without")
@@ -172,8 +173,9 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
     relay = next(instance["node"] for instance in group_of(cluster.status(), "web")["seats"] if instance["relay"])
     began = time.monotonic()
     lab.power_off(relay)
+    power_lost_at = time.monotonic()
     pause(8)
-    check_answers(clients, began, lost=2 * ADDRESS_COUNT)
+    check_answers(clients, began, lost=2 * ADDRESS_COUNT, power_lost_at=power_lost_at)
     assert relay not in check_answers(clients, began + MAX_WAIT_SECONDS, lost=farm_clients.PERSISTENT_CLIENTS)
     lab.power_on(relay)
     _add_client_route(lab, relay)
