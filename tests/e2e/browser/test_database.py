@@ -1,4 +1,7 @@
-"""Test that the page of a group shows the replicas and the failing WAL archive of its PostgreSQL."""
+"""Test that the page of a group shows the replicas and the failing WAL archive of its PostgreSQL.
+
+The cluster has a witness, because a pair supports only synchronous replication.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,10 @@ from playwright.sync_api import Page, expect
 
 from hasys.lab import database
 from tests.e2e.browser.navigation import visit
+from tests.e2e.browser.with_witness import cluster_with_witness, url_with_witness
 from tests.support.lab.instrumented import Cluster
 
+__all__ = ["cluster_with_witness", "url_with_witness"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 SETTINGS = "archive_mode = on\narchive_command = 'false'"
 

@@ -68,8 +68,8 @@ def test_failover_is_mailed_shown_found_and_exported(page: Page, cluster: Cluste
         return any(mail["To"] == f"{name}@example.com" and text in mail.get_content() for mail in mailbox.mails)
 
     try:
-        until(lambda: received("john", f"web is running on {standby}"), 90, "the English mail")
-        until(lambda: received("minsu", f"{standby} 노드에서 실행 중"), 90, "the Korean mail")
+        until(lambda: received("john", f"web failed over to {standby}"), 90, "the English mail")
+        until(lambda: received("minsu", f"{standby} 노드로 장애 절체"), 90, "the Korean mail")
         assert any("web failed over" in title for title in page.evaluate("shown"))
     finally:
         page.get_by_role("button", name=f"Power on {active}").click()
