@@ -88,6 +88,10 @@ class SlotInventory:
     def names(self) -> list[str]:
         return [*self.physical, *self.logical, *self.invalid]
 
+    def omits(self, name: str) -> bool:
+        """Return whether a promotion would take the slot for dropped. A new slot is listed only at the next check."""
+        return bool(self.timeline) and name not in (*self.physical, *self.logical)
+
     @property
     def literal(self) -> str:
         """The comment that stores this inventory, as an SQL string literal."""

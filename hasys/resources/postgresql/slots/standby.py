@@ -156,7 +156,7 @@ class StandbySlots:
             standby = await self._read_standby_state(upstream.segment_size)
         replicas = len(context.settings.peer_hosts())
         await context.rely_on_slots(enabled=slots_retain_all_wal(upstream, standby, replicas))
-        self._report(upstream, plan)
+        self._report(upstream, plan, inventory)
         await self._advance(plan.advance, standby.slots)
         if plan.fetch:
             return 0.0
@@ -251,11 +251,12 @@ class StandbySlots:
             with suppress(Refused):
                 await self._context.restarter.restart()
 
-    def _report(self, upstream: UpstreamSlots, plan: CopyPlan) -> None:
-        problems = dict(self._advance_errors)
+    def _report(self, upstream: UpstreamSlots, plan: CopyPlan, inventory: SlotInventory) -> None:
+        not_copied = msg("postgresql.slot_not_copied", "the slot has not been copied yet")
+        problems = {name: not_copied for name in upstream.wanted if inventory.omits(name)} | self._advance_errors
         for name in plan.fetch:
             if name not in self._context.staged_slots.files:
-                problems[name] = msg("postgresql.slot_not_copied", "the slot has not been copied yet")
+                problems[name] = not_copied
             elif not self._can_restart:
                 problems[name] = msg(
                     "postgresql.slot_needs_restart",

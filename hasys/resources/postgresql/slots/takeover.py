@@ -88,7 +88,7 @@ async def take_over_slots(context: ReplicaContext, timeline: int, served_timelin
     await _release_slots(session, list(origins))
     logical = []
     for name, slot in parse_slots(await session.query_value(f"select {SLOTS_JSON}::text")).items():
-        was_dropped = bool(inventory.timeline) and name not in (*inventory.physical, *inventory.logical)
+        was_dropped = inventory.omits(name)
         if name in origins and (was_dropped or slot.is_invalid or not origins[name].is_in_history(timeline, forks)):
             await session.query("select from pg_drop_replication_slot($1)", name)
         elif slot.is_logical and (name in origins or skips_timeline):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import anyio
 import pytest
 
@@ -81,6 +83,22 @@ async def test_lagging_consumer_misses_nothing_across_a_switchover_and_a_failove
         await first.query("select from unnest(array['backup', 'changes']) as name, pg_drop_replication_slot(name)")
         await wait_for_query(second, "select count(*) = 0 from pg_replication_slots where slot_name !~ '^hasys'")
         await wait_for_query(second, "select current_setting('hot_standby_feedback') = 'off'")
+
+
+async def test_copy_does_not_count_until_the_inventory_lists_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A promotion takes a copy that the inventory lacks for that of a dropped slot."""
+    async with start_cluster() as env:
+        first, second = env.nodes
+        await first.query("select from pg_create_physical_replication_slot('early', true)")
+        await wait_for_query(second, f"select ({COMMENT_SQL}) like '%early%'")
+        with monkeypatch.context() as patch:
+            patch.setattr(primary, "write_inventory", AsyncMock())
+            await first.query("select from pg_create_physical_replication_slot('late', true)")
+            await env.wait_until(lambda: len(second.replica.details.merged().slots) == 2, description="both copies")
+            assert [slot.name for slot in second.replica.details.merged().slots if slot.problem] == ["late"]
+        await wait_for_copies(second, "early", "late")
+        await move(env)
+        assert {"early", "late"} <= set(await slot_names(second))
 
 
 @pytest.mark.deep
