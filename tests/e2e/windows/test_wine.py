@@ -118,8 +118,9 @@ def test_failover_needs_the_log_that_the_killed_witness_has_stored(site: Site) -
     for pid in _processes(site, "witness", host=False):
         os.kill(pid, signal.SIGKILL)
     until(lambda: site.witness_log().count("serving as w") > starts, WAIT_SECONDS, "the witness to start again")
-    site.pc.shut_down()  # Unlike Windows, Wine sometimes keeps the ports of a killed process until it ends itself.
-    site.pc.boot()
+    if any("python" not in line for line in site.pc.machine.run("ss", "-Hlunp", "sport = :7413").splitlines()):
+        site.pc.shut_down()  # Unlike Windows, Wine's server sometimes keeps the sockets of a killed process.
+        site.pc.boot()
     site.lab.machines["n1"].cable(True)
     status = site.wait(lambda status: status["cluster"]["quorum"] and runs(status, GROUP, "n1"), "the failover")
     assert "late" in [group["name"] for group in status["groups"]]
