@@ -95,7 +95,9 @@ class FuseFileSystem:
         if not self.connection.write_back or self.connection.fd < 0:
             on_done()
         else:
-            self._flusher.flush([Pages(number) for number, node in self._nodes.items() if node.kind == FILE], on_done)
+            # The kernel does not know the placeholders of retired IDs, whose numbers are negative.
+            files = [Pages(number) for number, node in self._nodes.items() if node.kind == FILE and number > 0]
+            self._flusher.flush(files, on_done)
 
     def close(self) -> None:
         """Close the FUSE connection. Every request that still waits for a reply fails."""

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories import native
+from hasys.directories import control_protocol, native
 from hasys.directories.storage.standby_read_only_mount import open_underlying_directory
 from hasys.lab.shell import run
-from tests.support.directories.environment import NEVER_DROPPED, create_environment, snapshot_tree
+from tests.support.directories.environment import NEVER_DROPPED, create_environment, snapshot_tree, wait_until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 DATA = b"data" * 5000
@@ -26,6 +26,21 @@ mkdir folder; mv moved folder; echo new >folder/new; ln -s moved folder/link; mk
 chown 7:7 owned; chmod 600 owned; touch -d 2020-01-01 owned
 echo new >upload.part; mv upload.part upload
 """
+
+
+def test_stop_writes_back_open_files_after_a_file_has_left_replication(tmp_path: Path) -> None:
+    directories = {"data": {"exclude": ("*.part",)}}
+    with create_environment(tmp_path, directories=directories, write_back=("data",), **NEVER_DROPPED) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        (n1.path / "upload").write_bytes(DATA)
+        (n1.path / "upload").rename(n1.path / "upload.part")
+        with (n1.path / "upload.part").open("rb"), (n1.path / "busy").open("wb", buffering=0) as file:
+            file.write(b"unsynced")
+            n1.send(control_protocol.Stop())
+            wait_until(lambda: "in use" in n1.state.trouble, "the unmount fails", n1)
+            assert (n2.path / "busy").read_bytes() == b"unsynced"
 
 
 @pytest.mark.parametrize("write_back", [(), ("data",)], ids=["write-through", "write-back"])
