@@ -121,8 +121,11 @@ class DirtySet:
                 self.mark_attributes_dirty(id)
 
     def _release_if_unlinked(self, id: ObjectId) -> None:
-        """Drop an object that has lost its last name, because the other replica no longer needs it."""
-        if id in self._pinned and self._objects.location(id) is None:
+        """Drop an object that has lost its last name, because the other replica no longer needs it.
+
+        It must not search for another name: the change has been made, and a failure would keep it from every replica.
+        """
+        if id in self._pinned and self._objects.is_deleted(id):
             self.files.pop(id, None)
             self._pinned.discard(id)
             self._objects.forget(id)

@@ -141,6 +141,20 @@ def test_written_file_stays_addressable_for_its_batch_when_lookups_fail(disk: Di
     assert FIRST_ID not in disk.tree.ids
 
 
+def test_removal_of_a_hard_link_is_recorded_for_its_batch_when_lookups_fail(disk: DiskStore, tmp_path: Path) -> None:
+    """An error here would keep a removal that has been made from every replica."""
+    assert disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
+    os.link(tmp_path / "f", tmp_path / "other")
+    disk.locate(FIRST_ID, ROOT, b"f")
+    dirty = DirtySet(disk)
+    dirty.record_write(FIRST_ID, 0, 3)
+    disk.apply(removal := Removed(ROOT, b"f", FIRST_ID))
+    with patch.object(os, "stat", side_effect=OSError(errno.ENOMEM, "no memory")):
+        dirty.on_change(removal)
+    assert (list(dirty.names[ROOT]), list(dirty.files)) == ([b"f"], [FIRST_ID])
+    assert disk.location(FIRST_ID).name == b"other"
+
+
 def test_create_file_leaves_an_existing_name_unchanged(disk: DiskStore, tmp_path: Path) -> None:
     (tmp_path / "f").write_bytes(b"mine")
     assert not disk.create_file(ROOT, b"f", FILE_STATE, b"abc")
