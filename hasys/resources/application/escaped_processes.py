@@ -11,6 +11,7 @@ from pathlib import Path
 from hasys.linux.cgroup import mount_point, parse_membership
 from hasys.model.coded_messages import join_texts, msg
 from hasys.resources.application.cgroup import Cgroup, find_mount
+from hasys.resources.application.process import is_launching
 from hasys.resources.driver import ResourceInstance
 
 PROC = Path("/proc")
@@ -19,6 +20,8 @@ NODE_CGROUP_PATTERN = "/hasys.*"
 """The cgroups that some guard fences: this node's, or those of another node on this machine with a group of the same
 name.
 """
+_PF_EXITING, _PF_FORKNOEXEC = 0x4, 0x40
+"""Flags in /proc/PID/stat: the process is exiting, and it has executed no program since its fork."""
 
 
 def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> str:
@@ -29,9 +32,11 @@ def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> 
     """
     mount = find_mount()
     external = tuple(f"/{os.path.relpath(path, mount)}" for path in cgroup.external_paths)
+    descendants = list(_find_descendants(instance, str(pipe)))
+    is_launch_pending = any(is_launching(int(proc_dir.name), cgroup) for proc_dir in descendants)
     escaped = [
         msg("application.process_in_cgroup", "process {pid} ({name}) in {cgroup}", pid=pid, name=name, cgroup=location)
-        for pid, name, location in _find_descendants(instance, str(pipe))
+        for pid, name, location in _locate(descendants)
         if not _is_under_any_pattern(location, (NODE_CGROUP_PATTERN, *external))
     ]
     if escaped:
@@ -40,7 +45,7 @@ def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> 
             "{processes}: add that cgroup to runsIn",
             processes=join_texts(", ", escaped[:MAX_LISTED]),
         )
-    if not cgroup.is_populated():
+    if not is_launch_pending and not cgroup.is_populated():
         return msg(
             "application.cgroup_empty",
             "its cgroup has no processes; if another service runs it (Docker, libvirt), add that cgroup to runsIn",
@@ -52,8 +57,8 @@ def _is_under_any_pattern(path: str, patterns: tuple[str, ...]) -> bool:
     return any(fnmatchcase(path, pattern) or fnmatchcase(path, f"{pattern}/*") for pattern in patterns)
 
 
-def _find_descendants(instance: ResourceInstance, pipe: str) -> Iterator[tuple[int, str, str]]:
-    """Yield the PID, name and cgroup of every process that originates from this resource."""
+def _find_descendants(instance: ResourceInstance, pipe: str) -> Iterator[Path]:
+    """Yield the directory in /proc of every process that originates from this resource."""
     markers = {
         f"HASYS_{key}={value}".encode() for key, value in (("GROUP", instance.group), ("RESOURCE", instance.name))
     }
@@ -61,7 +66,31 @@ def _find_descendants(instance: ResourceInstance, pipe: str) -> Iterator[tuple[i
         if proc_dir.name.isdecimal():
             with suppress(OSError):  # The process has exited.
                 if markers <= set((proc_dir / "environ").read_bytes().split(b"\0")) or _writes_to_pipe(proc_dir, pipe):
-                    yield int(proc_dir.name), (proc_dir / "comm").read_text().strip(), _cgroup_of(proc_dir)
+                    yield proc_dir
+
+
+def _locate(proc_dirs: list[Path]) -> Iterator[tuple[int, str, str]]:
+    """Yield the PID, name and cgroup of each process, except those whose cgroup is only transient.
+
+    A launcher begins in the cgroup of the agent. The kernel shows the root cgroup for a child until its fork is
+    complete, and in version 1 also for a process that is exiting. The start is checked before the cgroup is read and
+    the exit after it, so that a process cannot change its state unnoticed in between.
+    """
+    for proc_dir in proc_dirs:
+        with suppress(OSError):  # The process has exited.
+            pid = int(proc_dir.name)
+            flags, page_faults = _read_flags_and_page_faults(proc_dir)
+            has_never_run = flags & _PF_FORKNOEXEC and not page_faults  # A child's first write to memory faults.
+            if has_never_run or is_launching(pid):
+                continue
+            name, location = (proc_dir / "comm").read_text(errors="replace").strip(), _cgroup_of(proc_dir)
+            if not _read_flags_and_page_faults(proc_dir)[0] & _PF_EXITING:
+                yield pid, name, location
+
+
+def _read_flags_and_page_faults(proc_dir: Path) -> tuple[int, int]:
+    fields = (proc_dir / "stat").read_bytes().rpartition(b") ")[2].split()
+    return int(fields[6]), int(fields[7])
 
 
 def _writes_to_pipe(proc_dir: Path, pipe: str) -> bool:

@@ -39,6 +39,8 @@ LAUNCHER_SCRIPT = (
 It runs as root, and setpriv then switches to the user. The program inherits neither the agent's OOM protection nor its
 umask.
 """
+LAUNCHER_NAME = "hasys-launch"
+"""The ``$0`` of the launcher, by which it is recognized."""
 LAUNCHER_ERRORS = {
     124: msg("application.launch_chdir_failed", "cannot enter the working directory"),
     125: msg("application.launch_cgroup_failed", "cannot join the cgroup"),
@@ -179,7 +181,7 @@ async def start(command: CommandSpec, cgroup: Cgroup, output: Path) -> Process:
     """
     account = await validate_command(command)
     cgroup.create()
-    argv = ["/bin/sh", "-c", LAUNCHER_SCRIPT, "hasys-launch", str(cgroup.procs_file), command.directory]
+    argv = ["/bin/sh", "-c", LAUNCHER_SCRIPT, LAUNCHER_NAME, str(cgroup.procs_file), command.directory]
     argv += [*_reset_priority_args(), *_setpriv_args(account), *command.argv]
     try:
         pid = syscalls.spawn(  # Returns once the child has executed sh, within 1 ms.
@@ -206,16 +208,35 @@ async def start(command: CommandSpec, cgroup: Cgroup, output: Path) -> Process:
 
 
 def adopt(pid: int, start_ticks: int, cgroup: Cgroup) -> Process | None:
-    """Return the process that an earlier agent started, if the PID still refers to it and it is in its cgroup."""
+    """Return the process that an earlier agent started, if the PID still refers to it and it is in its cgroup.
+
+    A launcher that has yet to join the cgroup counts too, because the program would otherwise be started twice.
+    """
     try:
         pidfd = syscalls.pidfd_open(pid)
     except OSError:
         return None
     # The pidfd is opened first, so the checks below apply to the process that it holds.
-    if started_at(pid) == start_ticks and pid in cgroup.pids():
+    if started_at(pid) == start_ticks and (is_launching(pid, cgroup) or pid in cgroup.pids()):
         return Process(pid, pidfd, start_ticks)
     os.close(pidfd)
     return None
+
+
+def is_launching(pid: int, cgroup: Cgroup | None = None) -> bool:
+    """Return whether a process may be a launcher that has yet to join ``cgroup``, or any cgroup if that is None.
+
+    :func:`start` does not wait for the launcher to join. Call this function before reading the membership: a launcher
+    joins before it executes the program, so in that order it cannot be missed by both checks.
+    """
+    try:
+        command_line = Path(f"/proc/{pid}/cmdline").read_bytes()
+    except OSError:
+        return False
+    if not command_line:  # posix_spawn returns before the kernel has set up the arguments.
+        return started_at(pid) is not None
+    arguments = f"\0{LAUNCHER_NAME}\0" + (f"{cgroup.procs_file}\0" if cgroup else "")
+    return os.fsencode(arguments) in command_line
 
 
 async def wait_until_reaped(pids: Iterable[int]) -> None:

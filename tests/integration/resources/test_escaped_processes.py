@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -86,3 +87,29 @@ def test_process_of_another_node_on_same_machine_is_not_reported(
 ) -> None:
     monkeypatch.setattr(module, "_cgroup_of", lambda directory: "/hasys.shop-n1/groups/web/vm")
     assert describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")) == ""
+
+
+def test_process_that_exits_during_the_search_is_not_reported(
+    cgroup_root: Path, escaped_pid: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def exit_and_read_as_version_1(directory: Path) -> str:
+        os.kill(escaped_pid, signal.SIGKILL)
+        os.waitid(os.P_PID, escaped_pid, os.WEXITED | os.WNOWAIT)
+        return "/"
+
+    monkeypatch.setattr(module, "_cgroup_of", exit_and_read_as_version_1)
+    assert describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")) == ""
+
+
+@pytest.mark.parametrize(("page_faults", "is_reported"), [(0, False), (17, True)])
+def test_forked_child_in_root_cgroup_is_reported_only_once_it_has_run(
+    cgroup_root: Path, monkeypatch: pytest.MonkeyPatch, page_faults: int, is_reported: bool
+) -> None:
+    child = cgroup_root / f"proc/{os.getpid()}"  # The real process with this PID must not look like a launcher.
+    child.mkdir(parents=True)
+    (child / "environ").write_text(f"HASYS_GROUP={INSTANCE.group}\0HASYS_RESOURCE={INSTANCE.name}\0")
+    (child / "comm").write_text("sh\n")
+    (child / "cgroup").write_text("0::/\n")
+    (child / "stat").write_text(f"{child.name} (sh) R 1 1 1 0 -1 4194368 {page_faults} 0 0 0 0 0\n")
+    monkeypatch.setattr(module, "PROC", child.parent)
+    assert bool(describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe"))) == is_reported
