@@ -61,7 +61,8 @@ LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == backup_
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == restore_steps.__name__}
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == preparation_steps.__name__}
 LATER_STEPS |= {
-    getattr(group_change_steps, name) for name in ("check_paths", "sample_files", "find_written", "release")
+    getattr(group_change_steps, name)
+    for name in ("check_paths", "check_replicable", "sample_files", "find_written", "release")
 }
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == notifier_steps.__name__}
 LATER_STEPS |= {settings_steps.check, settings_steps.change}

@@ -37,6 +37,7 @@ from hasys.util import waiting
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import apply_if_unchanged, apply_manifests, delete_objects, fetch_stored_objects
 from hasys.workflows.manifests.deletion_warnings import find_deletion_warnings
+from hasys.workflows.manifests.directory_check import check_new_directories
 from hasys.workflows.manifests.dropped_settings import DroppedSettings, find_dropped_settings
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
 from hasys.workflows.manifests.program_check import find_missing_programs
@@ -267,6 +268,7 @@ class ApplyRequest:
         desired = self._desired_objects()
         agent_warnings = await check_ocf_resources(cluster, self.manifests, requires_agents=self.requires_agents)
         agent_warnings += await check_node_fencing(cluster, self.manifests.objects)
+        agent_warnings += await check_new_directories(cluster, self.manifests.objects)
         before = await fetch_stored_objects(cluster, desired) if self.dry_run else {}
         async with self._tracked(cluster):
             async for ref, action in self._apply(cluster, dry_run=self.dry_run):
@@ -285,6 +287,7 @@ class ApplyRequest:
         before, desired = await fetch_stored_objects(cluster, actions), self._desired_objects()
         agent_warnings = await check_ocf_resources(cluster, self.manifests, requires_agents=self.requires_agents)
         agent_warnings += await check_node_fencing(cluster, self.manifests.objects)
+        agent_warnings += await check_new_directories(cluster, self.manifests.objects)
         if not self.dry_run:
             async with self._tracked(cluster):
                 actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}

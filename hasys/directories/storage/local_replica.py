@@ -116,6 +116,11 @@ def lag_file(data_dir: Path, group: str) -> Path:
     return marker_file(data_dir, group).with_suffix(".site")
 
 
+def list_own_paths(data_dir: Path | str, key: Path | str, run_dir: Path) -> tuple[str, ...]:
+    """Return the files and directories of hasys on this node, which no replicated directory may contain."""
+    return str(data_dir), str(key), str(run_dir), sys.prefix, os.path.dirname(__file__)
+
+
 class ReplicaLostError(Refused):
     """The node has had a replica, but its metadata is missing, damaged or outdated."""
 
@@ -147,7 +152,7 @@ class OpenReplica:
         if not directories:
             raise Refused(msg("directory_replica.no_directories", "the group has no replicated directory"))
         check_kernel()
-        own_paths = (settings.data_dir, settings.key, str(run_dir), sys.prefix, os.path.dirname(__file__))
+        own_paths = list_own_paths(settings.data_dir, settings.key, run_dir)
         for directory in directories:
             standby_read_only_mount.unmount(directory.path, fail_if_busy=True, keep_view=True)
             standby_read_only_mount.check_replicable(directory.path, own_paths)

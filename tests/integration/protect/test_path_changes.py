@@ -6,7 +6,13 @@ import os
 import subprocess
 from pathlib import Path
 
-from hasys.features.protect.steps.services.path_changes import SAMPLE_SIZE, check_paths, count_lacking, sample_files
+from hasys.features.protect.steps.services.path_changes import (
+    SAMPLE_SIZE,
+    check_paths,
+    count_lacking,
+    find_refusals,
+    sample_files,
+)
 from hasys.model.group_change import PathCheck
 from tests.support.messages import has_message
 
@@ -33,6 +39,18 @@ def test_working_directory_of_another_program_is_an_obstacle(tmp_path: Path) -> 
     with subprocess.Popen(["cat"], cwd=tmp_path, stdin=subprocess.PIPE):
         assert has_message("\n".join(check_paths(request).obstacles), "group_change.path_in_use")
     assert not has_message("\n".join(check_paths(request).obstacles), "group_change.path_in_use")
+
+
+def test_refusals_are_those_of_the_worker_except_for_a_missing_directory(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    (tmp_path / "link").symlink_to(tmp_path)
+    (tmp_path / "data").mkdir()
+    paths = [str(tmp_path / name) for name in ("missing", "file", "link", "data")]
+    file, link, data = find_refusals([str(tmp_path / "data" / "hasys")], paths).obstacles
+    assert has_message(file, "directory_replica.is_a_file")
+    assert has_message(link, "directory_replica.not_a_directory")
+    assert has_message(data, "directory_replica.contains_hasys")
+    assert has_message(*find_refusals((), ["/"]).obstacles, "directory_replica.nested_mount")
 
 
 def test_missing_directory_needs_only_enough_space(tmp_path: Path) -> None:

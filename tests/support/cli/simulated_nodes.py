@@ -324,6 +324,7 @@ _REPLIES: dict[str, object] = {
     **{f"service {step}": {"is": "Findings"} for step in ("check", "check-paths", "manager-check", "hand-back")},
     **{f"volume {step}": {} for step in ("make", "first", "may_extend", "extend")},
     **{f"service {step}": [] for step in ("sockets", "sample-files", "check-writes")},
+    "service check-replicable": {"is": "Findings"},
     "service plan-preparation": {"node": "n2"},
     "volume used": {"bytes": 1},
     "volume stage": True,

@@ -1,4 +1,4 @@
-"""The steps with which ``hasys protect`` and ``hasys unprotect`` change an existing group."""
+"""The steps with which ``hasys protect``, ``hasys unprotect`` and ``hasys apply`` change an existing group."""
 
 from __future__ import annotations
 
@@ -10,6 +10,11 @@ from hasys.model.service_protection import Findings
 @step("node service check-paths")
 def check_paths(request: PathCheck) -> Findings:
     """Return why the node cannot begin to replicate the directories."""
+
+
+@step("node service check-replicable", timeout=20.0)
+def check_replicable(paths: list[str]) -> Findings:
+    """Return why the node's worker would refuse the directories. They may still be missing or in use."""
 
 
 @step("node service sample-files")

@@ -14,9 +14,10 @@ from pathlib import Path
 
 from hasys.api.schema.node_steps import group_change_steps
 from hasys.api.schema.node_steps.base import Handlers
+from hasys.config import NodeConfig
 from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage.bypassing_writer_detection import describe_bind_mounts, find_openers, format_processes
-from hasys.directories.storage.local_replica import find_metadata_directory
+from hasys.directories.storage.local_replica import find_metadata_directory, list_own_paths
 from hasys.directories.storage.metadata_removal import remove_metadata
 from hasys.directories.storage.standby_read_only_mount import check_replicable, is_write_protected
 from hasys.features.protect.steps.services import processes
@@ -35,15 +36,30 @@ SAMPLE_SIZE = 50
 """The number of the newest files, and of the others, by which two nodes' versions of a directory are compared."""
 
 
-def get_handlers(data_dir: Path, node: str) -> Handlers:
+def get_handlers(config: NodeConfig) -> Handlers:
+    own_paths = list_own_paths(config.data_dir, config.key, config.run_dir)
     return dict(
         (
             group_change_steps.check_paths.handled_by(check_paths),
+            group_change_steps.check_replicable.handled_by(partial(find_refusals, own_paths)),
             group_change_steps.sample_files.handled_by(sample_files),
             group_change_steps.find_written.handled_by(find_written),
-            group_change_steps.release.handled_by(partial(release, data_dir, node)),
+            group_change_steps.release.handled_by(partial(release, config.data_dir, config.name)),
         )
     )
+
+
+def find_refusals(own_paths: Collection[str], paths: list[str]) -> Findings:
+    """Return why this node's worker would refuse those of the directories that exist."""
+    refusals = []
+    for path in paths:
+        # A worker has accepted a path that has a view, and a hidden view would look like an in-memory file system.
+        if os.path.lexists(path) and not is_write_protected(path):
+            try:
+                check_replicable(path, own_paths, ignore_own_mounts=True)
+            except Refused as error:
+                refusals.append(str(error))
+    return Findings(tuple(refusals))
 
 
 def check_paths(request: PathCheck) -> Findings:

@@ -70,7 +70,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             service_steps.save.handled_by(save),
             service_steps.load.handled_by(load),
             service_steps.forget.handled_by(forget),
-            *path_changes.get_handlers(config.data_dir, config.name).items(),
+            *path_changes.get_handlers(config).items(),
         )
     )
 

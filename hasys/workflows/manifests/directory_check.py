@@ -1,0 +1,83 @@
+"""Check the directories that a manifest adds to a started group, before they are stored.
+
+A worker opens all directories of its group or none, and loads a new one only when it restarts. A path that it refuses
+would therefore go unnoticed until it prevents the next start or failover.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.node_steps import group_change_steps
+from hasys.api.schema.string_formats import check_directory
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import HasysError, Refused
+from hasys.model.service_protection import Findings
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.manifests.apply import fetch_stored_objects
+from hasys.workflows.node_calls import CallError, call_step, reachable_servers
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+
+async def check_new_directories(cluster: Client, objects: Sequence[pb.Object]) -> list[str]:
+    """Raise :class:`Refused` if a node's worker would refuse a new directory. Otherwise return warnings.
+
+    A node that cannot answer causes only a warning, so that a group can be changed while a node is down or older.
+    """
+    paths_by_node = await _find_new_paths(cluster, objects)
+    reachable = await reachable_servers(cluster) if paths_by_node else []
+    checks = (_check_on_node(cluster, node, paths) for node, paths in paths_by_node.items() if node in reachable)
+    findings = sum(await asyncio.gather(*checks), Findings())
+    if findings.obstacles:
+        raise Refused(join_texts("\n", findings.obstacles))
+    return [
+        *findings.warnings,
+        *(
+            msg(
+                "directory_check.node_down",
+                "the new directories were not checked on {node}, which is not ready",
+                node=node,
+            )
+            for node in paths_by_node
+            if node not in reachable
+        ),
+    ]
+
+
+async def _find_new_paths(cluster: Client, objects: Sequence[pb.Object]) -> dict[str, list[str]]:
+    """Return the paths that each node gains. A new or stopped group has no service to lose, so it is left out."""
+    wanted = {
+        ref_of(obj): obj.replicated_directory.spec.path for obj in objects if obj.HasField("replicated_directory")
+    }
+    if not wanted:
+        return {}
+    stored = await fetch_stored_objects(cluster, [Ref("Group", "", ""), *wanted])
+    result = stored | {ref_of(obj): obj for obj in objects}
+    paths_by_node: dict[str, list[str]] = {}
+    for ref, path in wanted.items():
+        group = Ref("Group", "", ref.group)
+        is_started = group in stored and not stored[group].group.status.assignment.stopped
+        # The store refuses a changed or invalid path, and says in which line it is.
+        if is_started and ref not in stored and not check_directory(path):
+            for node in result[group].group.spec.nodes:
+                paths_by_node.setdefault(node.name, []).append(path)
+    return paths_by_node
+
+
+async def _check_on_node(cluster: Client, node: str, paths: list[str]) -> Findings:
+    try:
+        findings = await call_step(cluster, node, group_change_steps.check_replicable(paths))
+    except HasysError as error:
+        warning = msg(
+            "directory_check.unchecked",
+            "the new directories were not checked on {node}: {error}",
+            node=node,
+            error=error.reason if isinstance(error, CallError) else error,
+        )
+        return Findings(warnings=(warning,))
+    return Findings(tuple(concat(node, ": ", line) for line in findings.obstacles))
