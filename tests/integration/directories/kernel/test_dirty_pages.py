@@ -48,6 +48,17 @@ def test_dirty_pages_are_no_hole(env: Environment) -> None:
             assert file.seek(32 * MIB, os.SEEK_DATA) > 60 * MIB
 
 
+@pytest.mark.parametrize("whence", [os.SEEK_DATA, os.SEEK_HOLE])
+def test_seek_from_a_negative_offset_is_refused(env: Environment, whence: int) -> None:
+    n1, n2 = env.nodes
+    with (n1.path / "file").open("wb", buffering=0) as file:
+        file.write(b"x" * 8192)
+        with pytest.raises(OSError, match=os.strerror(errno.ENXIO)):
+            file.seek(-1, whence)
+        os.fsync(file.fileno())
+    assert (n2.path / "file").read_bytes() == b"x" * 8192
+
+
 def test_pages_that_a_full_disk_has_refused_are_not_shown(env: Environment) -> None:
     n1, n2 = env.nodes
     with (n1.path / "file").open("w+b", buffering=0) as file:
