@@ -255,6 +255,8 @@ class NamespaceHandlers:
         node, parent = self._context.node(UINT64.unpack_from(body)[0]), self._context.node(node_id)
         name = bytes(body[UINT64.size : -1])
         self._context.refuse_reserved_name(parent, name)
+        if node.name == b"":  # The other replicas can find the file only by a name that they already have.
+            self._tree.find_other_hard_link(node)
         is_local = node.inner is EXCLUDED or node.name is None
         if is_local != (child_exclusion(parent.inner, name, is_directory=False) is EXCLUDED):
             raise OSError(errno.EXDEV, "excluded")

@@ -192,6 +192,21 @@ def test_write_after_unlink_reaches_hard_link_that_was_never_looked_up(serve: Se
     assert (served.secondary / "deep/b").read_bytes() == b"new"
 
 
+def test_link_after_unlink_starts_from_hard_link_that_was_never_looked_up(serve: Serve) -> None:
+    served = serve()
+    (served.primary / "deep").mkdir()
+    (served.primary / "a").write_bytes(b"old")
+    os.link(served.primary / "a", served.primary / "deep/b")
+    served.stop()
+    served = serve()
+    with open(served.primary / "a", "rb") as file:
+        os.unlink(served.primary / "a")
+        # With a directory descriptor, which the absolute path leaves unused, Python calls linkat().
+        os.link(f"/proc/self/fd/{file.fileno()}", served.primary / "c", src_dir_fd=file.fileno())
+    assert served.stop() == []
+    assert (served.secondary / "c").samefile(served.secondary / "deep/b")
+
+
 def test_directory_listing_survives_concurrent_changes(serve: Serve) -> None:
     served = serve()
     names = {f"{number:04}" for number in range(400)}
