@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.node_steps import group_change_steps
 from hasys.api.schema.string_formats import check_directory
-from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.service_protection import Findings
 from hasys.v1 import objects_pb2 as pb
@@ -80,4 +80,4 @@ async def _check_on_node(cluster: Client, node: str, paths: list[str]) -> Findin
             error=error.reason if isinstance(error, CallError) else error,
         )
         return Findings(warnings=(warning,))
-    return Findings(tuple(concat(node, ": ", line) for line in findings.obstacles))
+    return findings.on_node(node)

@@ -74,6 +74,14 @@ def test_node_that_is_down_causes_only_a_warning(hasys: Run, simulated: Simulate
     assert has_message(result.stderr, "directory_check.node_down", node="n2")
 
 
+def test_warning_of_a_node_is_shown(hasys: Run, simulated: SimulatedCluster) -> None:
+    missing = Findings(warnings=("/srv/uploads is missing",))
+    simulated.nodes.run_command = reply_to_steps(lambda node, _: asyncio.sleep(0, missing))
+    result = hasys("apply", "-f", "-", text=manifest())
+    assert (result.exit_code, is_stored(simulated)) == (0, True)
+    assert "n2: /srv/uploads is missing" in result.stderr
+
+
 def test_node_without_the_step_causes_only_a_warning(hasys: Run, simulated: SimulatedCluster) -> None:
     simulated.nodes.run_command = lambda node, command: asyncio.sleep(0, exited(2))
     result = hasys("apply", "-f", "-", text=manifest())

@@ -46,7 +46,9 @@ def test_refusals_are_those_of_the_worker_except_for_a_missing_directory(tmp_pat
     (tmp_path / "link").symlink_to(tmp_path)
     (tmp_path / "data").mkdir()
     paths = [str(tmp_path / name) for name in ("missing", "file", "link", "data")]
-    file, link, data = find_refusals([str(tmp_path / "data" / "hasys")], paths).obstacles
+    findings = find_refusals([str(tmp_path / "data" / "hasys")], paths)
+    (missing,), (file, link, data) = findings.warnings, findings.obstacles
+    assert has_message(missing, "directory_replica.path_missing")
     assert has_message(file, "directory_replica.is_a_file")
     assert has_message(link, "directory_replica.not_a_directory")
     assert has_message(data, "directory_replica.contains_hasys")

@@ -19,7 +19,7 @@ from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage.bypassing_writer_detection import describe_bind_mounts, find_openers, format_processes
 from hasys.directories.storage.local_replica import find_metadata_directory, list_own_paths
 from hasys.directories.storage.metadata_removal import remove_metadata
-from hasys.directories.storage.standby_read_only_mount import check_replicable, is_write_protected
+from hasys.directories.storage.standby_read_only_mount import PathMissing, check_replicable, is_write_protected
 from hasys.features.protect.steps.services import processes
 from hasys.features.protect.steps.services.handback import is_database_managed, wait_for_release
 from hasys.model.coded_messages import msg
@@ -50,16 +50,18 @@ def get_handlers(config: NodeConfig) -> Handlers:
 
 
 def find_refusals(own_paths: Collection[str], paths: list[str]) -> Findings:
-    """Return why this node's worker would refuse those of the directories that exist."""
-    refusals = []
+    """Return why this node's worker would refuse the directories. One that is still missing is only a warning."""
+    findings = Findings()
     for path in paths:
         # A worker has accepted a path that has a view, and a hidden view would look like an in-memory file system.
-        if os.path.lexists(path) and not is_write_protected(path):
+        if not is_write_protected(path):
             try:
                 check_replicable(path, own_paths, ignore_own_mounts=True)
+            except PathMissing as error:
+                findings += Findings(warnings=(str(error),))
             except Refused as error:
-                refusals.append(str(error))
-    return Findings(tuple(refusals))
+                findings += Findings((str(error),))
+    return findings
 
 
 def check_paths(request: PathCheck) -> Findings:
