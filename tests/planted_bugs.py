@@ -381,6 +381,27 @@ PAST_FAULTS = {
             "unit/placement/test_promotable_eligibility.py",
         ),
     ),
+    "removal-searches": Fault(
+        "0.5.0",
+        "With a replica at another site, the removal of a hard link reached no replica if a lookup failed.",
+        Bug(
+            "directories/protocol/dirty_set.py",
+            "self._objects.is_deleted(id)",
+            "self._objects.location(id) is None",
+            "integration/directories/test_bulk_io.py",
+        ),
+    ),
+    "placeholder-flushed": Fault(
+        "0.5.0",
+        "A stop in write-back mode hung before it had written back open files, after a rename to an excluded name.",
+        Bug(
+            "directories/fs/filesystem.py",
+            " and number > 0]",
+            "]",
+            "integration/directories/kernel/test_handover.py"
+            "::test_stop_writes_back_open_files_after_a_file_has_left_replication",
+        ),
+    ),
 }
 
 BUGS = {
