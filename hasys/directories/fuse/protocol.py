@@ -157,7 +157,7 @@ SETXATTR_EXT_IN = Struct("=IIII")
 GETXATTR = Struct("=II")
 FORGET_ONE = Struct("=QQ")
 FALLOCATE_IN = Struct("=QQQII")
-LSEEK_IN = Struct("=QqII")  # The kernel passes a negative offset on.
+LSEEK_IN = Struct("=QqII")  # The offset is signed, because the kernel forwards negative ones.
 DIRENT = Struct("=QQII")
 INVAL_INODE = Struct("=Qqq")
 PRUNE_OUT = Struct("=I12x")
