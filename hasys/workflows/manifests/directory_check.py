@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.kinds import Ref, ref_of, resource_kind, unwrap_resource
 from hasys.api.schema.node_steps import group_change_steps
 from hasys.api.schema.string_formats import check_directory
 from hasys.model.coded_messages import join_texts, msg
@@ -52,7 +52,10 @@ async def check_new_directories(cluster: Client, objects: Sequence[pb.Object]) -
 async def _find_new_paths(cluster: Client, objects: Sequence[pb.Object]) -> dict[str, list[str]]:
     """Return the paths that each node gains. A new or stopped group has no service to lose, so it is left out."""
     wanted = {
-        ref_of(obj): obj.replicated_directory.spec.path for obj in objects if obj.HasField("replicated_directory")
+        ref_of(obj): path
+        for obj in objects
+        if (resource := unwrap_resource(obj)) is not None
+        and (path := resource_kind(resource).replicated_path(resource))
     }
     if not wanted:
         return {}

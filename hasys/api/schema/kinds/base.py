@@ -148,6 +148,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Return the values that no other resource may use at the same time, by field. ``check_in_state`` enforces them."""
     mount_point: Callable[[ResourceT], str] | None = None
     """Return the path at which the resource is mounted on one node at a time."""
+    replicated_path: Callable[[ResourceT], str] = lambda resource: ""
+    """Return the directory that the group's worker must be able to open on every node, or "" if there is none."""
     is_backed_up: Callable[[ResourceT], bool] = lambda resource: False
     """Return whether the data of a resource with replicas or a mount point is backed up when its group is."""
     describe_salvage: Callable[[str, str, str], str] | None = None

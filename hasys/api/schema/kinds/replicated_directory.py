@@ -112,6 +112,7 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_directory", "every node would write to it"),
     mount_point=lambda directory: directory.spec.path,
+    replicated_path=lambda directory: directory.spec.path,
     has_replicas=True,
     read_holders=lambda group, directory: read_common_holders(group, [directory]),
     is_backed_up=lambda directory: True,

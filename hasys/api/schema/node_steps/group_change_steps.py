@@ -14,7 +14,7 @@ def check_paths(request: PathCheck) -> Findings:
 
 @step("node service check-replicable", timeout=20.0)
 def check_replicable(paths: list[str]) -> Findings:
-    """Return why the node's worker would refuse the directories. They may still be missing or in use."""
+    """Return why the node's worker would refuse the directories. A missing one causes only a warning."""
 
 
 @step("node service sample-files")
