@@ -112,6 +112,7 @@ async def test_fenced_group_runs_again_at_next_epoch(tmp_path: Path) -> None:
         assert node.agent is not None
         async with asyncio.timeout(3):
             await node.agent.wait()
+        await wait_released(node, 1)  # The fence would kill an earlier successor too, and no supervisor restarts it.
         grantor.silent = False
         node.start_agent()
         await node.until(
