@@ -76,16 +76,28 @@ _PATTERNS: dict[type[RepositoryError], str] = {
 """The first pattern that any line matches decides."""
 _URL_CREDENTIALS = re.compile(r"(?<=://)[^/@\s]*:[^/@\s]*@")
 _MAX_DETAIL_CHARS = 300
+_LOCKED_STATUS = 11
+"""The exit status for a conflicting lock, from restic 0.17 on."""
 
 
-def classify(location: str, output: str) -> RepositoryError:
-    """Return the error that restic's error output describes."""
+def classify(location: str, output: str, status: int = 1) -> RepositoryError:
+    """Return the error that restic's error output and exit status describe."""
     lines = [line.strip() for line in _URL_CREDENTIALS.sub("", output).splitlines() if line.strip()]
+    own_name = _compile_location(location)
     for kind, pattern in _PATTERNS.items():
         for line in lines:
-            if re.search(pattern, line.replace(location.rpartition(":")[2], ""), re.IGNORECASE):
+            if re.search(pattern, own_name.sub("", line), re.IGNORECASE):
                 return build_error(kind, location, program_output(line[:_MAX_DETAIL_CHARS]))
-    return build_error(RepositoryError, location, program_output("; ".join(lines[:3])[:_MAX_DETAIL_CHARS]))
+    kind = RepositoryLocked if status == _LOCKED_STATUS else RepositoryError
+    return build_error(kind, location, program_output("; ".join(lines[:3])[:_MAX_DETAIL_CHARS]))
+
+
+def _compile_location(location: str) -> re.Pattern[str]:
+    """Match the places where restic quotes the location, which may contain a word such as "damaged"."""
+    path = location.rpartition(":")[2].rstrip("/")
+    # A path without a slash, such as "repo", can also be one of restic's own words or a part of one.
+    ending = "" if "/" in path else "(?=/(config|data|index|keys|locks|snapshots))"
+    return re.compile(rf"(?<![\w<])({re.escape(location)}|{re.escape(path)}{ending})")
 
 
 def build_error(kind: type[RepositoryError], location: str, detail: str = "") -> RepositoryError:

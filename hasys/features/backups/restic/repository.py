@@ -200,8 +200,8 @@ class Repository:
 
     async def _run_with_lock(self, *arguments: str, view: View | None = None) -> Result:
         result = await self._run(*arguments, view=view)
-        is_locked = result.status and isinstance(errors.classify(self.location, result.stderr), RepositoryLocked)
-        if is_locked and await self._is_safe_to_unlock():
+        error = errors.classify(self.location, result.stderr, result.status)
+        if result.status and isinstance(error, RepositoryLocked) and await self._is_safe_to_unlock():
             self._check(await self._run("unlock"))  # This removes only stale locks.
             return await self._run(*arguments, view=view)
         return result
@@ -288,7 +288,7 @@ class Repository:
                 raise errors.RepositoryDamaged(
                     msg("restic.incomplete", "backup {id} lacks some of its files; choose another one", id=snapshot[:8])
                 )
-        error = errors.classify(self.location, result.stderr or f"exit status {result.status}")
+        error = errors.classify(self.location, result.stderr or f"exit status {result.status}", result.status)
         is_unexplained = type(error) is RepositoryError
         if is_unexplained and snapshot and _NO_SNAPSHOT.search(result.stderr):
             raise unknown_snapshot(snapshot)
