@@ -15,7 +15,8 @@ import pytest
 
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.cli.main import COMMANDS
-from tools.packages import Release, client, elf, manpages, shrink, tree
+from hasys.model.compose import unit_of
+from tools.packages import PACKAGING_DIR, Release, client, elf, manpages, shrink, tree
 from tools.packages.wheels import ANY_PYTHON
 
 RELEASE = Release("1.2.3", "x86_64", 0)
@@ -300,3 +301,10 @@ def test_standalone_client_contains_workflows_that_need_only_its_dependencies(tm
     result = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, check=False)
     assert result.stdout.startswith(str(tmp_path)), result.stderr
     assert set(result.stdout.splitlines()[1].split()) <= {"hasys", "google", "yaml"}
+
+
+def test_needrestart_spares_nodes_and_compose_projects() -> None:
+    settings = (PACKAGING_DIR / "debian/needrestart.conf").read_text()
+    patterns = re.findall(r"^\$nrconf\{override_rc\}\{qr\((.*)\)\} = 0;$", settings, re.MULTILINE)
+    units = ["hasys-shop-n1-agent.service", unit_of("wiki"), "nginx.service"]
+    assert [unit for unit in units if any(re.search(pattern, unit) for pattern in patterns)] == units[:2]
