@@ -41,9 +41,11 @@ _CHOICES = {
     "charset": tuple(_CODECS),
     "authentication": SCHEMES,
 }
-_PLACEHOLDER = re.compile(r"\{\{\s*([^{}]*?)\s*\}\}")
+_PLACEHOLDER = re.compile(r"\{\{([^{}]*)\}\}")
 _NAME_AND_LIMIT = re.compile(r"([a-z]+)(?::([1-9][0-9]{0,5}))?")
 _BARE_PERCENT_SIGN = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_FORBIDDEN_IN_XML = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
+"""XML 1.0 cannot represent these characters, even as references. The colors in a program's output contain one."""
 _HEADER = re.compile(r"([A-Za-z0-9_-]+):(.*)")
 _CREDENTIAL_HEADER = re.compile(r"authorization|secret|token|password", re.IGNORECASE)
 _MAX_TEMPLATE_LENGTH, _MAX_VALUE_BYTES, _MAX_RESPONSE_BYTES = 4000, 1 << 20, 1 << 16
@@ -106,7 +108,7 @@ def check_template(contact: pb.Contact) -> None:
     if template.method == "GET" and template.body.strip():
         raise Refused(msg("contact.body_with_get", "body: GET has no body; put the values into the URL, or use POST"))
     request = _Request(contact, MessageFormatter(contact).test_message("0", 0.0), next(iter(template.recipients), ""))
-    used = {placeholder.partition(":")[0] for placeholder in _PLACEHOLDER.findall(texts)}
+    used = {placeholder.strip().partition(":")[0] for placeholder in _PLACEHOLDER.findall(texts)}
     used.update(("user", "secret") if template.authentication else ())
     for name in ("recipient", "sender", "user", "secret"):
         if name in used and not request.values[name]:
@@ -133,6 +135,10 @@ def check_template(contact: pb.Contact) -> None:
                     line=error.lineno,
                 )
             ) from None
+        except RecursionError:
+            raise Refused(
+                msg("contact.body_too_deep", "body: the JSON is nested too deeply; check its brackets")
+            ) from None
 
 
 class _Request:
@@ -157,7 +163,7 @@ class _Request:
                 pairs = "&".join(filter(None, map(str.strip, text.splitlines())))
                 text = self._fill(pairs, self._quote, partial(self._quote_literal, safe="=&%"))
             case "xml":
-                text = self._fill(text, html.escape)
+                text = self._fill(text, lambda value: html.escape(_FORBIDDEN_IN_XML.sub("?", value)))
             case _:
                 text = self._fill(text, str)
         return text.encode(self._codec, "replace")
@@ -179,7 +185,9 @@ class _Request:
 
     def _fill(self, text: str, escape_value: Callable[[str], str], escape_literal: Callable[[str], str] = str) -> str:
         parts = enumerate(_PLACEHOLDER.split(text))
-        return "".join(escape_value(self._value(part)) if index % 2 else escape_literal(part) for index, part in parts)
+        return "".join(
+            escape_value(self._value(part.strip())) if index % 2 else escape_literal(part) for index, part in parts
+        )
 
     def _value(self, placeholder: str) -> str:
         match = _NAME_AND_LIMIT.fullmatch(placeholder)

@@ -102,6 +102,11 @@ def test_event_text_arrives_unchanged_in_every_format(gateway: Gateway, charset:
     assert "X-Extra" not in query.headers
 
 
+def test_characters_that_xml_forbids_are_replaced(gateway: Gateway) -> None:
+    send(gateway.contact(format="xml", body="<m>{{text}}</m>"), replace(MESSAGE, text="\x1b[31ma\x00\tb\n\uffff"))
+    assert ElementTree.fromstring(gateway.requests[-1].body).text == "?[31ma?\tb\n?"
+
+
 def test_limits_count_bytes_and_keep_characters_whole(gateway: Gateway) -> None:
     message = replace(MESSAGE, subject="🔥!" + "장" * 99, text="애" * 2000)
     send(gateway.contact(body='["{{sms}}", "{{lms}}", "{{text:20}}"]'), message)
@@ -145,7 +150,9 @@ def test_changed_request_needs_the_secret_again(gateway: Gateway, name: str) -> 
     ("fields", "code"),
     [
         ({"body": '{"m": {{text}} }'}, "body_not_json"),
+        ({"body": "{{" + " " * 3900}, "body_not_json"),
         ({"body": '"{{txet}}"'}, "placeholder_unknown"),
+        ({"body": '"{{ sender }}"'}, "value_required"),
         ({"body": '"{{recipient}}"'}, "value_required"),
         ({"body": '"{{sender:11}}"'}, "value_required"),
         ({"recipients": ["0101"]}, "recipient_unused"),
@@ -159,6 +166,11 @@ def test_changed_request_needs_the_secret_again(gateway: Gateway, name: str) -> 
 def test_invalid_template_is_refused(gateway: Gateway, fields: dict[str, Any], code: str) -> None:
     with pytest.raises(Refused, match=pattern(f"contact.{code}")):
         gateway.contact(**fields)
+
+
+def test_deeply_nested_body_is_refused(gateway: Gateway) -> None:
+    with pytest.raises(Refused):  # The reason depends on the recursion limit of the Python version.
+        gateway.contact(body="[" * 3900)
 
 
 def test_recipient_may_have_a_length_limit(gateway: Gateway) -> None:
