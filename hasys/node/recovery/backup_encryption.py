@@ -7,6 +7,7 @@ scrypt. The magic fixes its parameters, so a damaged file cannot demand more mem
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 from cryptography.exceptions import InvalidTag
@@ -18,17 +19,35 @@ from hasys.model.errors import Refused
 
 MAGIC = b"hasysbe1"
 MIN_PASSPHRASE_LENGTH = 12
+_MAX_LINE_BYTES = 1 << 20
 _SALT_BYTES, _NONCE_BYTES = 16, 12
 _HEADER_BYTES = len(MAGIC) + _SALT_BYTES + _NONCE_BYTES
 
 
 def read_passphrase(file: Path) -> bytes:
-    """Return the first line of a file. Raises ``Refused`` if the file is unreadable or the line is too short."""
+    """Return the passphrase in the first line of a file. Raises ``Refused`` if it is unreadable or unsuitable."""
+    return _read_passphrases(file)[0]
+
+
+def _read_passphrases(file: Path) -> list[bytes]:
+    """Return the first line without the spaces around it, and then as it is, which is how earlier versions used it."""
     try:
-        line = next(iter(file.read_bytes().splitlines()), b"")
+        with file.open("rb") as stream:
+            line = next(iter(stream.readline(_MAX_LINE_BYTES + 1).splitlines()), b"")
     except OSError as error:
         raise Refused(f"{file}: {error.strerror}") from None
-    if len(line.decode(errors="replace")) < MIN_PASSPHRASE_LENGTH:
+    if len(line) > _MAX_LINE_BYTES:
+        raise Refused(
+            msg(
+                "backup_file.long_passphrase",
+                "the first line of {path} has more than {count} bytes; specify the file that has the passphrase",
+                path=file,
+                count=_MAX_LINE_BYTES,
+            )
+        )
+    trimmed = line.decode("utf-8-sig", "surrogateescape").strip().encode(errors="surrogateescape")
+    forms = dict.fromkeys((trimmed, line))
+    if not (passphrases := [form for form in forms if len(form.decode(errors="replace")) >= MIN_PASSPHRASE_LENGTH]):
         raise Refused(
             msg(
                 "backup_file.short_passphrase",
@@ -37,7 +56,7 @@ def read_passphrase(file: Path) -> bytes:
                 count=MIN_PASSPHRASE_LENGTH,
             )
         )
-    return line
+    return passphrases
 
 
 def encrypt(backup: bytes, passphrase: bytes) -> bytes:
@@ -54,13 +73,11 @@ def decrypt(content: bytes, passphrase_file: Path | None) -> bytes:
         raise Refused(
             msg("backup_file.encrypted", "the backup is encrypted; specify its passphrase with --passphrase-file")
         )
-    header, passphrase = content[:_HEADER_BYTES], read_passphrase(passphrase_file)
-    try:
-        return _cipher(header, passphrase).decrypt(header[-_NONCE_BYTES:], content[_HEADER_BYTES:], header)
-    except (InvalidTag, ValueError):
-        raise Refused(
-            msg("backup_file.wrong_passphrase", "the passphrase is wrong, or the backup is damaged")
-        ) from None
+    header = content[:_HEADER_BYTES]
+    for passphrase in _read_passphrases(passphrase_file):
+        with suppress(InvalidTag, ValueError):
+            return _cipher(header, passphrase).decrypt(header[-_NONCE_BYTES:], content[_HEADER_BYTES:], header)
+    raise Refused(msg("backup_file.wrong_passphrase", "the passphrase is wrong, or the backup is damaged"))
 
 
 def _cipher(header: bytes, passphrase: bytes) -> AESGCM:
