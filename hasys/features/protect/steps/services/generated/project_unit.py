@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
-import grp
 import json
 import os
 import pwd
 import re
-import shlex
 import shutil
-import stat
 import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from glob import escape, glob
-from pathlib import Path
-
-import yaml
 
 from hasys.api.schema.string_formats import check_directory
 from hasys.features.protect.steps.services.generated.program_unit import check_lines
+from hasys.features.protect.steps.services.generated.project_files import check_owners, check_write_access, list_inputs
 from hasys.features.protect.steps.services.generated.start_lines import Expansion
 from hasys.features.protect.steps.services.generated.unit_files import HEADER, GeneratedUnit, Origin, quote_argument
 from hasys.features.protect.steps.services.path_selection import is_within
@@ -41,7 +36,6 @@ START_SECONDS = 600
 """The start includes the health checks that ``depends_on`` waits for."""
 MAX_NAMED_FILES = 3
 _DEFAULT_GRACE_SECONDS, _STOP_MARGIN_SECONDS = 10, 30
-_ADMINISTRATOR_GROUPS = ("root", "docker", "sudo", "wheel", "admin")
 
 
 def stop_seconds(containers: Sequence[Container]) -> int:
@@ -67,12 +61,12 @@ def derive(
         *_check_changes(project, changed),
         *_check_containers(project, config, running),
         *_check_paths(containers, list_paths(containers), skipped),
-        *_check_owners(project),
+        *check_owners(project),
         *layer_findings.obstacles,
     )
     warnings = (
         *layer_findings.warnings,
-        *_check_write_access(project, list_paths(containers)),
+        *check_write_access(project, list_paths(containers)),
         *(
             msg(
                 "compose.foreign_volume",
@@ -125,9 +119,7 @@ def list_paths(containers: Sequence[Container]) -> dict[str, bool]:
     """Return the directories and files to replicate, and for each whether a container can write there."""
     project = _read_labels([container for container in containers if container.is_running][-1])
     mounted = find_mounted_paths(containers, list_volumes(containers))
-    inputs = [project.directory, *project.files, *project.environment_files]
-    with suppress(OSError, yaml.YAMLError, AttributeError):  # Compose explains what is wrong with its files.
-        inputs += _list_included_files(project)
+    inputs = [project.directory, *filter(os.path.isfile, list_inputs(project))]
     paths = {os.path.realpath(path): False for path in inputs if path.startswith("/")} | mounted
     return {path: paths[path] for path in paths if os.path.isdir(path) or os.path.isfile(path)}
 
@@ -187,22 +179,6 @@ def _check_changes(project: Project, changed: Sequence[Container]) -> Iterator[s
             names=", ".join(sorted({container.service for container in changed})),
             path=project.directory,
         )
-
-
-def _list_included_files(project: Project) -> Iterator[str]:
-    """Yield the files that the Compose files read. ``config`` no longer names them."""
-    for file in project.files:
-        document = yaml.load(Path(file).read_bytes(), yaml.BaseLoader) or {}  # noqa: S506  # It builds only strings.
-        services = [item for item in (document.get("services") or {}).values() if isinstance(item, dict)]
-        for value in (
-            document.get("include"),
-            *(item.get(key) for item in services for key in ("env_file", "extends")),
-        ):
-            for entry in value if isinstance(value, list) else [value]:
-                name = entry.get("path") or entry.get("file") if isinstance(entry, dict) else entry
-                if isinstance(name, str) and os.path.isfile(path := os.path.join(project.directory, name)):
-                    yield path
-    yield os.path.join(project.directory, ".env")
 
 
 def _check_containers(project: Project, config: Config, running: Sequence[Container]) -> Iterator[str]:
@@ -271,33 +247,6 @@ def _check_paths(own: Sequence[Container], paths: dict[str, bool], skipped: Coll
                 name=other.details["Name"].lstrip("/"),
                 path=shared[0],
             )
-
-
-def _check_owners(project: Project) -> Iterator[str]:
-    """Whoever can edit the files of a project that root starts can become root."""
-    trusted = {group.gr_gid for group in grp.getgrall() if group.gr_name in _ADMINISTRATOR_GROUPS}
-    for path in (project.directory, *project.files):
-        with suppress(KeyError):
-            owner = pwd.getpwuid(os.stat(path).st_uid)
-            if trusted.isdisjoint(os.getgrouplist(owner.pw_name, owner.pw_gid)):
-                yield msg(
-                    "compose.untrusted_owner",
-                    "{user} may not use Docker, but could become root by editing the project; run:\n  {command}",
-                    user=owner.pw_name,
-                    command=shlex.join(("chown", "root:", project.directory, *project.files)),
-                )
-                return
-
-
-def _check_write_access(project: Project, paths: dict[str, bool]) -> Iterator[str]:
-    files = [os.path.realpath(path) for path in (project.directory, *project.files)]
-    writable = [path for path in paths if paths[path]]
-    if any(is_within(path, writable) or os.stat(path).st_mode & stat.S_IWOTH for path in files):
-        yield msg(
-            "compose.writable_project",
-            "a container or any user can change the Compose files in {path}, which hasys applies as root at each start",
-            path=project.directory,
-        )
 
 
 def _check_layers(running: Sequence[Container], skipped: Collection[str]) -> Findings:
