@@ -46,27 +46,34 @@ def list_processes() -> Iterator[tuple[Path, str]]:
                 yield directory, match[1] if match else ""
 
 
-def find_affected_units(moves: Sequence[Move], managed_units: Collection[str]) -> tuple[list[str], list[str]]:
-    """Return the services that must stop during the moves, and the obstacles."""
-    units, obstacles = set(), {}
-    for directory, unit in list_processes() if moves else ():
+def list_processes_with(move: Move) -> Iterator[tuple[Path, str, str]]:
+    """Yield the directory, the system service and the name of each process outside containers that has the old ID."""
+    for directory, unit in list_processes():
         with suppress(OSError):
             lines = (directory / "status").read_text(errors="replace").splitlines()
             status = {name: value.split() for name, _, value in (line.partition(":") for line in lines)}
             ids = {USER: status["Uid"], GROUP: status["Gid"] + status["Groups"]}
-            for move in (move for move in moves if str(move.old) in ids[move.kind] and status["State"][0] != "Z"):
-                if unit and unit not in managed_units and not _VITAL_UNIT.fullmatch(unit):
-                    units.add(unit)
-                    continue
-                obstacles[move] = msg(
-                    "preparation.account_in_use",
-                    "{account} must give up the ID {id}, but {program} (process {pid}) uses it; log that user out, "
-                    "or stop that program",
-                    account=label(move.kind, move.name),
-                    id=move.old,
-                    program=unit or " ".join(status["Name"]),
-                    pid=directory.name,
-                )
+            if str(move.old) in ids[move.kind] and status["State"][0] != "Z":
+                yield directory, unit, " ".join(status["Name"])
+
+
+def find_affected_units(moves: Sequence[Move], managed_units: Collection[str]) -> tuple[list[str], list[str]]:
+    """Return the services that must stop during the moves, and the obstacles."""
+    units, obstacles = set(), {}
+    for move in moves:
+        for directory, unit, name in list_processes_with(move):
+            if unit and unit not in managed_units and not _VITAL_UNIT.fullmatch(unit):
+                units.add(unit)
+                continue
+            obstacles[move] = msg(
+                "preparation.account_in_use",
+                "{account} must give up the ID {id}, but {program} (process {pid}) uses it; log that user out, "
+                "or stop that program",
+                account=label(move.kind, move.name),
+                id=move.old,
+                program=unit or name,
+                pid=directory.name,
+            )
     return sorted(units), list(obstacles.values())
 
 

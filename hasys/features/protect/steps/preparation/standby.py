@@ -22,6 +22,7 @@ from hasys.features.protect.steps.preparation.accounts import (
 )
 from hasys.features.protect.steps.preparation.blueprint import DIRECTORY, USER, Blueprint, Entry, Package, list_names
 from hasys.features.protect.steps.preparation.channel import Channel
+from hasys.features.protect.steps.preparation.container_paths import ContainerPaths, find_container_paths
 from hasys.features.protect.steps.preparation.entries import Files, list_own_paths, open_examiner
 from hasys.features.protect.steps.preparation.file_copy import copy_files, create_entry
 from hasys.features.protect.steps.preparation.file_plan import FilePlan, check_space, plan_files
@@ -65,6 +66,11 @@ class Gap:
         return plan_accounts(wanted, existing, self._blueprint.taken_ids, self.unfinished.new_users)
 
     @cached_property
+    def containers(self) -> ContainerPaths:
+        replicated = (*self._blueprint.managed_paths, *self._blueprint.needs.replicated)
+        return find_container_paths((*self.unfinished.moves, *self.accounts.moves), replicated)
+
+    @cached_property
     def files(self) -> FilePlan:
         blueprint, needs = self._blueprint, self._blueprint.needs
         excluded = (*blueprint.managed_paths, *needs.replicated, *needs.skipped, *list_own_paths(self._config))
@@ -92,6 +98,7 @@ class Gap:
         """Return the services that must be restarted, and what prevents the preparation itself."""
         software, findings = self._blueprint.software, Findings()
         units, busy = renumbering.find_affected_units(self.accounts.moves, self._blueprint.managed_units)
+        busy += self.containers.obstacles
         if self.packages:
             findings = apt.check(self.packages) if uses_apt() else dnf.check(self.packages, software.principal)
         space = check_space(self.files, sum(package.size for package in self.packages))
@@ -101,7 +108,8 @@ class Gap:
     def describe(self) -> StandbyPlan:
         blueprint, needs = self._blueprint, self._blueprint.needs
         restarted, blockers = self.find_blockers()
-        steps = [*self.accounts.describe(), *self._describe_packages(), *self.files.describe(), *self.settings.actions]
+        steps = [*self.accounts.describe(), *self.containers.describe(), *self._describe_packages()]
+        steps += (*self.files.describe(), *self.settings.actions)
         missing_images = images.list_missing(blueprint.images)
         steps += images.describe(missing_images)
         if restarted:
@@ -275,7 +283,7 @@ class Preparation:
         if any(account.name not in self._journal.state.new_users for account in plan.passwords):
             self._quarantine(["/etc/shadow"])
         quarantined = (str(entry.location) for entry in Quarantine(self._config.quarantine_index_dir).entries())
-        kept = (*self._blueprint.managed_paths, *list_own_paths(self._config), *quarantined)
+        kept = (*self._blueprint.managed_paths, *list_own_paths(self._config), *quarantined, *gap.containers.kept)
         renumbering.renumber(self._journal, (gap.unfinished.moves, plan.evictions, plan.corrections), restarted, kept)
         create_accounts(plan)
 
