@@ -101,8 +101,12 @@ class AccountPlan:
             yield msg("preparation.create_groups", "create the groups {names}", names=list_names(groups))
         if users := [f"{account.name} ({account.id})" for account in self.created if account.kind == USER]:
             yield msg("preparation.create_users", "create the users {names}", names=list_names(users))
-        for group in sorted({group for groups in self.memberships.values() for group in groups}):
-            names = list_names(user for user, groups in self.memberships.items() if group in groups)
+        joined = [(user, group) for user, groups in self.memberships.items() for group in groups]
+        # It goes without saying that a new user belongs to the group of the same name.
+        obvious = {(item.name, item.name) for item in self.created if item.kind == USER}
+        joined = [pair for pair in joined if pair not in obvious or pair[1] in _ADMINISTRATOR_GROUPS]
+        for group in sorted({group for _, group in joined}):
+            names = list_names(user for user, other in joined if other == group)
             if group in _ADMINISTRATOR_GROUPS:
                 yield msg(
                     "preparation.join_privileged",

@@ -63,13 +63,18 @@ def _find_plugins(inventory: Inventory, principal: set[str]) -> list[str]:
     ]
 
 
-def list_unrelated(inventory: Inventory, chosen: Collection[str]) -> list[str]:
-    """Return the other packages that an administrator has chosen. The application's code may call their programs."""
-    return [
+def list_unrelated(inventory: Inventory, chosen: Collection[str], services: Collection[str]) -> list[str]:
+    """Return the other packages that an administrator has chosen. The application's code may call their programs.
+
+    One that has a running service among ``services`` is another application, and so is one that depends on it.
+    """
+    others = [
         name
         for name in sorted(inventory.packages.keys() - inventory.system - set(chosen))
         if not inventory.packages[name].is_automatic and not _MACHINE_PACKAGE.fullmatch(name)
     ]
+    applications = {name for name in others if any(unit in services for unit in inventory.units_of(name))}
+    return [name for name in others if applications.isdisjoint(inventory.with_dependencies([name]))]
 
 
 def select_changes(software: Software, inventory: Inventory) -> list[Package]:

@@ -62,12 +62,15 @@ def _is_grouped(blueprint: Blueprint, unit: str) -> bool:
     return unit.rpartition(".")[0] in {name.rpartition(".")[0].partition("@")[0] for name in own}
 
 
+def list_applications(units: Iterable[str]) -> list[str]:
+    """Return those of the units that do not serve the whole machine."""
+    return [unit for unit in units if not _MACHINE_UNIT.fullmatch(unit)]
+
+
 def list_idle_services(blueprint: Blueprint, packages: Iterable[str]) -> list[str]:
     """Return the services of new packages that the source runs outside the group."""
     enabled = (unit for name in packages for unit in blueprint.software.enabled_units.get(name, ()))
-    services = (
-        unit for unit in enabled if unit in blueprint.software.active_services and not _MACHINE_UNIT.fullmatch(unit)
-    )
+    services = list_applications(unit for unit in enabled if unit in blueprint.software.active_services)
     return [unit for unit in services if not _is_grouped(blueprint, unit)]
 
 

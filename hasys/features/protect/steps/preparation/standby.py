@@ -208,7 +208,8 @@ class Gap:
         if idle := package_units.list_idle_services(self._blueprint, self.new_packages):
             yield msg(
                 "preparation.idle_services",
-                "{source} runs {names} outside the group; they are installed but stay disabled",
+                "the group's packages bring {names}, which {source} runs outside the group and which will stay "
+                "disabled on this node; enable those that the application needs",
                 source=source,
                 names=list_names(idle),
             )

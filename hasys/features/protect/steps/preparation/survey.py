@@ -223,17 +223,18 @@ def _describe_software(
         files.add_configuration_of(name, is_required=False)
     sources = {inventory.packages[name].source for name in chosen}
     siblings = inventory.with_dependencies(name for name in known if inventory.packages[name].source in sources)
+    active = tuple(systemd.list_active_services())
     return Software(
         read_platform(),
         packages=tuple(inventory.packages[name] for name in sorted(siblings & known)),
         principal=tuple(sorted(known.intersection(required))),
         used=(*sorted(hosts), *sorted(used - hosts)),
         wanted=tuple(own),
-        unrelated=tuple(list_unrelated(inventory, chosen)),
+        unrelated=tuple(list_unrelated(inventory, chosen, package_units.list_applications(active))),
         answers=apt.read_answers(own, configured),
         cron_files={name: _list_cron_files(inventory, name) for name in own},
         enabled_units=package_units.find_enabled(inventory, chosen),
-        active_services=tuple(systemd.list_active_services()),
+        active_services=active,
     )
 
 

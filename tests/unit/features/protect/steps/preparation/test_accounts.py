@@ -49,3 +49,12 @@ def test_existing_password_is_replaced_only_for_a_user_of_the_application() -> N
     assert not plan_accounts([MINA], existing, ()).passwords
     assert plan_accounts([replace(MINA, shares_password=True)], existing, ()).passwords
     assert plan_accounts([MINA], existing, (), unfinished=["mina"]).passwords
+
+
+def test_new_user_joins_the_group_of_its_name_without_a_line_in_the_plan() -> None:
+    user = Account(USER, "influxdb", 105, primary_group="nogroup", groups=("influxdb",))
+    plan = plan_accounts([user], [], ())
+    assert plan.memberships == {"influxdb": ["influxdb"]}
+    assert not any(has_message(step, "preparation.join") for step in plan.describe())
+    (step,) = plan_accounts([user], [replace(user, groups=())], ()).describe()
+    assert has_message(step, "preparation.join")

@@ -5,6 +5,7 @@ from typing import Any
 from hasys.features.protect.steps.preparation.blueprint import Package, Software
 from hasys.features.protect.steps.preparation.inventory import Inventory
 from hasys.features.protect.steps.preparation.package_choice import choose_packages, list_unrelated, select_changes
+from hasys.features.protect.steps.preparation.package_units import list_applications
 
 
 def package(name: str, *depends: str, version: str = "2", **fields: Any) -> Package:
@@ -22,7 +23,16 @@ def test_choice_has_the_installed_alternative_plugins_and_recommendations() -> N
     inventory = Inventory([host, *others], {"php-exporter": ["/lib/systemd/system/exporter.service"]})
     chosen = choose_packages(inventory, [host.name], [])
     assert chosen == {"php8.2-fpm", "db-pgsql", "imagemagick", "php-intl"}
-    assert list_unrelated(inventory, chosen) == ["ffmpeg", "php-exporter"]
+    assert list_unrelated(inventory, chosen, ()) == ["ffmpeg", "php-exporter"]
+
+
+def test_other_running_applications_are_not_suggested_as_tools() -> None:
+    others = [package("apache2"), package("icingaweb2", "apache2"), package("report", "app")]
+    machine = [package("dbus"), package("libreoffice", "dbus")]
+    units = {name: [f"/lib/systemd/system/{name}.service"] for name in ("app", "apache2", "dbus")}
+    inventory = Inventory([package("app"), *others, *machine], units)
+    services = list_applications(["app.service", "apache2.service", "dbus.service"])
+    assert list_unrelated(inventory, {"app"}, services) == ["dbus", "libreoffice", "report"]
 
 
 def test_library_is_upgraded_only_if_necessary_and_takes_its_sibling_along() -> None:
