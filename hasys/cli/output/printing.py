@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
@@ -40,6 +41,8 @@ _STYLES = {
 
 
 _HALF_A_YEAR = timedelta(days=182)
+_PATH_LINE = re.compile(r" */\S*")
+"""A line that is only a path stays whole, so that it can be copied."""
 _UNLIMITED_WIDTH = 100_000
 """The console width that is used when the output is not a terminal, so that no line is wrapped."""
 
@@ -182,7 +185,7 @@ def wrap_lines(text: str, width: int, indent: int = MESSAGE_INDENT) -> Iterator[
     """
     for line in text.splitlines():
         margin = len(line) - len(line.lstrip()) + indent
-        if cell_len(line) <= width:
+        if cell_len(line) <= width or _PATH_LINE.fullmatch(line):
             yield line.rstrip()
             continue
         first, *more = wrap_text(Text(line), width - margin, may_overflow=True)

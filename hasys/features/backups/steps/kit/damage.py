@@ -12,7 +12,15 @@ from dataclasses import dataclass, field, replace
 
 from hasys.features.backups.steps.kit.layout import KitIndex
 from hasys.features.backups.steps.kit.package_files import PackageFiles, is_changed_after
-from hasys.features.protect.steps.preparation.blueprint import DIRECTORY, FILE, Blueprint, Entry, Package, list_names
+from hasys.features.protect.steps.preparation.blueprint import (
+    DIRECTORY,
+    FILE,
+    Blueprint,
+    Entry,
+    Package,
+    describe_paths,
+    list_names,
+)
 from hasys.features.protect.steps.preparation.entries import MAX_HASHED_BYTES, Files
 from hasys.features.protect.steps.preparation.file_plan import FilePlan, plan_files
 from hasys.features.protect.steps.preparation.file_survey import is_transient
@@ -35,7 +43,7 @@ class Damage:
     def describe(self) -> Iterator[str]:
         plan = self.files
         if written := [entry.path for entry in plan.written]:
-            yield msg("preparation.restore", "restore {names}", names=list_names(written, 25))
+            yield describe_paths(lambda names: msg("preparation.restore", "restore {names}", names=names), written)
         if self.packaged:
             yield msg(
                 "kit.restore_packaged",

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.preparation import Needs
 from hasys.util import dataclass_json
 
 FILE, DIRECTORY, LINK, ABSENT = "file", "directory", "link", "absent"
 USER, GROUP = "user", "group"
+_MAX_INLINE_CHARS = 160
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,3 +163,15 @@ def list_names(names: Iterable[str], limit: int = 12) -> str:
     unique = [name.encode(errors="replace").decode() for name in dict.fromkeys(names)]
     text, rest = ", ".join(unique[:limit]), len(unique) - limit
     return msg("preparation.and_more", "{names} and {count} more", names=text, count=rest) if rest > 0 else text
+
+
+def describe_paths(sentence: Callable[[str], str], paths: Iterable[str], limit: int = 25) -> str:
+    """Return a sentence of a plan about some paths. If they would fill more than two lines, each gets its own."""
+    unique = list(dict.fromkeys(paths))
+    if len(names := list_names(unique, limit)) <= _MAX_INLINE_CHARS or len(unique) == 1:
+        return sentence(names)
+    lines = [list_names([path]) for path in unique[:limit]]
+    if len(unique) > limit:
+        lines.append(msg("preparation.and_more_paths", "and {count} more", count=len(unique) - limit))
+    subject = msg("preparation.these_paths", "these {count} paths", count=len(unique))
+    return join_texts("\n    ", (concat(sentence(subject), ":"), *lines))

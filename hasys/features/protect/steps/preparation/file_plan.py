@@ -17,6 +17,7 @@ from hasys.features.protect.steps.preparation.blueprint import (
     LINK,
     Blueprint,
     Entry,
+    describe_paths,
     list_names,
 )
 from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files, has_same_content
@@ -50,19 +51,31 @@ class FilePlan:
             outermost = {root: min(roots.intersection(map(str, Path(root).parents)), default=root) for root in roots}
             for entry in copied:
                 sizes[outermost[entry.root]] += entry.size
-            names, size = list_names((root for root, _ in sizes.most_common()), 25), format_bytes(sizes.total())
-            yield msg("preparation.copy", "copy {names} ({size})", names=names, size=size)
+            size = format_bytes(sizes.total())
+            yield describe_paths(
+                lambda names: msg("preparation.copy", "copy {names} ({size})", names=names, size=size),
+                (root for root, _ in sizes.most_common()),
+            )
         parents = {os.path.dirname(entry.path) for entry in self.written}
         if created := [e.path for e in self.written if e.type == DIRECTORY and e.root == e.path not in parents]:
             yield msg("preparation.create_directories", "create the directories {names}", names=list_names(created))
         if self.replaced:
-            names = list_names(self.replaced, 25)
-            yield msg("preparation.replace", "replace {names}, and keep the old files in the quarantine", names=names)
+            yield describe_paths(
+                lambda names: msg(
+                    "preparation.replace", "replace {names}, and keep the old files in the quarantine", names=names
+                ),
+                self.replaced,
+            )
         if self.removed:
-            yield msg("preparation.remove", "move {names} to the quarantine", names=list_names(self.removed, 25))
+            yield describe_paths(
+                lambda names: msg("preparation.remove", "move {names} to the quarantine", names=names), self.removed
+            )
         if self.adjusted:
-            names = list_names(entry.path for entry in self.adjusted)
-            yield msg("preparation.adjust", "correct the owner or the permissions of {names}", names=names)
+            yield describe_paths(
+                lambda names: msg("preparation.adjust", "correct the owner or the permissions of {names}", names=names),
+                (entry.path for entry in self.adjusted),
+                limit=12,
+            )
 
 
 def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_packages: Collection[str]) -> FilePlan:
