@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.preparation import Needs
 from hasys.util import dataclass_json
 
@@ -170,8 +170,9 @@ def describe_paths(sentence: Callable[[str], str], paths: Iterable[str], limit: 
     unique = list(dict.fromkeys(paths))
     if len(names := list_names(unique, limit)) <= _MAX_INLINE_CHARS or len(unique) == 1:
         return sentence(names)
-    lines = [list_names([path]) for path in unique[:limit]]
+    # The paths are one plain text, because all steps of a plan share a limited space for their translation codes.
+    lines, rest = "".join(f"\n    {list_names([path])}" for path in unique[:limit]), ""
     if len(unique) > limit:
-        lines.append(msg("preparation.and_more_paths", "and {count} more", count=len(unique) - limit))
+        rest = concat("\n    ", msg("preparation.and_more_paths", "and {count} more", count=len(unique) - limit))
     subject = msg("preparation.these_paths", "these {count} paths", count=len(unique))
-    return join_texts("\n    ", (concat(sentence(subject), ":"), *lines))
+    return concat(sentence(subject), ":", lines, rest)
