@@ -28,14 +28,16 @@ class Machine:
     def __init__(self) -> None:
         self.mounts: list[dict[str, Any]] = []
         self.processes: list[Path] = []
-        self.home, self.is_down = "/nonexistent", False
+        self.home, self.is_down, self.is_podman = "/nonexistent", False, False
 
     def bind(self, *paths: object, writable: bool = True) -> None:
         self.mounts += ({"Type": "bind", "Source": str(path), "RW": writable} for path in paths)
 
-    def run(self, *arguments: str) -> commands.Result:
-        if self.is_down:
-            raise commands.CommandError("cannot connect", ["docker"])
+    def run(self, *arguments: str, check: bool = True) -> commands.Result:
+        if self.is_down or (self.is_podman and arguments[0] == "info"):
+            if check:
+                raise commands.CommandError("failed", ["docker"])
+            return commands.Result(arguments, 1, b"")
         return commands.Result(arguments, 0, {"ps": b"1\n", "info": b"/data/docker\n"}[arguments[0]])
 
 
@@ -98,3 +100,9 @@ def test_docker_must_answer_only_if_an_id_changes(machine: Machine) -> None:
     machine.is_down = True
     assert find_container_paths([], ()) == ContainerPaths()
     assert has_message(find_container_paths([MOVE], ()).obstacles[0], "preparation.containers_unknown")
+
+
+def test_podman_in_place_of_docker_is_no_obstacle(machine: Machine) -> None:
+    machine.is_podman = True
+    machine.bind("/srv/other")
+    assert find_container_paths([MOVE], ()) == ContainerPaths(("/srv/other",), ("/srv/other",))

@@ -46,7 +46,9 @@ def find_container_paths(moves: Sequence[Move], replicated: Collection[str]) -> 
     if not (moves and docker.is_available() and shutil.which("docker", path=docker.ENVIRONMENT["PATH"])):
         return ContainerPaths()
     try:
-        root = os.path.realpath(docker.run("info", "--format={{.DockerRootDir}}").stdout.strip())
+        # Podman, which can stand in for Docker, lacks this field. Its default directory is never changed anyway.
+        info = docker.run("info", "--format={{.DockerRootDir}}", check=False)
+        roots = [os.path.realpath(line) for line in info.stdout.splitlines() if line.startswith("/")]
         ids = docker.run("ps", "--all", "--quiet").stdout.split()
         containers = [Container(details) for details in docker.inspect("container", ids)]
         paths = sorted(find_mounted_paths(containers, list_volumes(containers)).keys() - set(_MACHINE_TREES))
@@ -58,7 +60,7 @@ def find_container_paths(moves: Sequence[Move], replicated: Collection[str]) -> 
             error=error,
         )
         return ContainerPaths(obstacles=(obstacle,))
-    mounted = tuple(path for path in paths if not is_within(path, (root, *replicated)))
+    mounted = tuple(path for path in paths if not is_within(path, (*roots, *replicated)))
     obstacles = (
         msg(
             "preparation.shared_with_container",
@@ -72,7 +74,7 @@ def find_container_paths(moves: Sequence[Move], replicated: Collection[str]) -> 
         for move in (moves if mounted else ())
         for path in _select_shared(move, mounted)
     )
-    return ContainerPaths((root, *paths), mounted, tuple(obstacles))
+    return ContainerPaths((*roots, *paths), mounted, tuple(obstacles))
 
 
 def _select_shared(move: Move, mounted: Sequence[str]) -> list[str]:
