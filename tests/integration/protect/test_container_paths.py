@@ -106,3 +106,9 @@ def test_podman_in_place_of_docker_is_no_obstacle(machine: Machine) -> None:
     machine.is_podman = True
     machine.bind("/srv/other")
     assert find_container_paths([MOVE], ()) == ContainerPaths(("/srv/other",), ("/srv/other",))
+
+
+def test_settings_and_logs_that_a_container_only_reads_belong_to_the_machine(machine: Machine) -> None:
+    machine.bind("/etc/ssl/private", "/var/log/redis", "/srv/key", writable=False)
+    machine.bind("/etc/gitlab", "/var/log/gitlab")
+    assert find_container_paths([MOVE], ()).kept == ("/data/docker", "/etc/gitlab", "/srv/key", "/var/log/gitlab")

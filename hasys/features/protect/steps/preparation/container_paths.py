@@ -23,6 +23,8 @@ from hasys.util import commands, docker
 
 _MACHINE_TREES = ("/etc", "/home", "/usr", "/var", "/var/cache", "/var/lib", "/var/log", "/var/spool")
 """The directories whose files belong to the machine's accounts, even if a container mounts them."""
+_READ_TREES = ("/etc", "/usr", "/var/log")
+"""What a container only reads below these also belongs to the machine, such as its TLS keys or a service's log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +53,7 @@ def find_container_paths(moves: Sequence[Move], replicated: Collection[str]) -> 
         roots = [os.path.realpath(line) for line in info.stdout.splitlines() if line.startswith("/")]
         ids = docker.run("ps", "--all", "--quiet").stdout.split()
         containers = [Container(details) for details in docker.inspect("container", ids)]
-        paths = sorted(find_mounted_paths(containers, list_volumes(containers)).keys() - set(_MACHINE_TREES))
+        is_writable = find_mounted_paths(containers, list_volumes(containers))
     except commands.CommandError as error:
         obstacle = msg(
             "preparation.containers_unknown",
@@ -60,6 +62,8 @@ def find_container_paths(moves: Sequence[Move], replicated: Collection[str]) -> 
             error=error,
         )
         return ContainerPaths(obstacles=(obstacle,))
+    paths = sorted(is_writable.keys() - set(_MACHINE_TREES))
+    paths = [path for path in paths if is_writable[path] or not is_within(path, _READ_TREES)]
     mounted = tuple(path for path in paths if not is_within(path, (*roots, *replicated)))
     obstacles = (
         msg(
