@@ -10,7 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from hasys.features.protect.steps.services.generated.project_files import check_owners, check_write_access, list_inputs
+from hasys.features.protect.steps.services.generated.project_files import (
+    MAX_DOCUMENT_BYTES,
+    check_owners,
+    check_write_access,
+    list_inputs,
+)
 from hasys.node.compose.project import Project
 from tests.support.messages import has_message
 from tests.support.surveyed_files import write
@@ -68,10 +73,28 @@ def test_files_are_followed_through_includes_extensions_and_anchors(project: Pro
     assert set(filter(os.path.isfile, list_inputs(project))) == {f"{tmp_path}/{name}" for name in FILES}
 
 
-@pytest.mark.parametrize("text", ["[", "[a]", "services: [a]", "include: [[a], {path: {a: b}}]", "include: [b.yml]"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "[",
+        "[a]",
+        "services: [a]",
+        "include: [[a], {path: {a: b}}]",
+        "include: [b.yml]",
+        r'include: ["\0"]',
+        r'a: "\U7FFFFFFF"',
+        r'a: "\UFFFFFFFF"',
+        r'include: ["\uD800"]',
+    ],
+)
 def test_invalid_or_circular_file_hides_no_other(project: Project, tmp_path: Path, text: str) -> None:
     (tmp_path / "cache/b.yml").write_text(text)
     assert {f"{tmp_path}/{name}" for name in FILES if name != "cache/cache.env"} <= set(list_inputs(project))
+
+
+def test_oversized_file_is_listed_but_not_parsed(project: Project, tmp_path: Path) -> None:
+    (tmp_path / "cache/b.yml").write_text(FILES["cache/b.yml"] + "\n" * MAX_DOCUMENT_BYTES)
+    assert {f"{tmp_path}/{name}" for name in FILES} - set(list_inputs(project)) == {f"{tmp_path}/cache/cache.env"}
 
 
 @needs_root

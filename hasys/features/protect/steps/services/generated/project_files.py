@@ -21,7 +21,9 @@ import yaml
 from hasys.features.protect.steps.services.path_selection import is_within
 from hasys.model.coded_messages import msg
 from hasys.node.compose.project import OVERRIDE_NAME, RECORD_NAME, Project
+from hasys.util.files import read_untrusted
 
+MAX_DOCUMENT_BYTES = 1 << 20
 _ADMINISTRATOR_GROUPS = ("root", "docker", "sudo", "wheel", "admin")
 _ACL_USER, _ACL_OWNING_GROUP, _ACL_GROUP, _ACL_WRITE = 2, 4, 8, 2
 
@@ -39,7 +41,7 @@ def list_inputs(project: Project) -> list[str]:
     while pending:
         file, base = pending.pop()  # The relative paths in the file begin at the base.
         found.append(file)
-        if (identity := (os.path.realpath(file), os.path.realpath(base))) in seen:
+        if not os.path.isfile(file) or (identity := (os.path.realpath(file), os.path.realpath(base))) in seen:
             continue
         seen.add(identity)
         document = _read_document(file)
@@ -56,9 +58,10 @@ def list_inputs(project: Project) -> list[str]:
 
 
 def _read_document(file: str) -> dict[str, Any]:
-    with suppress(OSError, yaml.YAMLError, RecursionError):  # Compose explains what is wrong with its files.
-        if os.path.isfile(file):
-            return _merge(yaml.load(Path(file).read_bytes(), yaml.BaseLoader))  # noqa: S506  # It builds only strings.
+    # Compose explains what is wrong with its files. PyYAML raises the last two errors for an invalid escape sequence.
+    with suppress(OSError, yaml.YAMLError, RecursionError, ValueError, OverflowError):
+        if len(content := read_untrusted(Path(os.path.realpath(file)), MAX_DOCUMENT_BYTES + 1)) <= MAX_DOCUMENT_BYTES:
+            return _merge(yaml.load(content, yaml.BaseLoader))  # noqa: S506  # It builds only strings.
     return {}
 
 
