@@ -200,8 +200,8 @@ class Repository:
 
     async def _run_with_lock(self, *arguments: str, view: View | None = None) -> Result:
         result = await self._run(*arguments, view=view)
-        error = errors.classify(self.location, result.stderr, result.status)
-        if result.status and isinstance(error, RepositoryLocked) and await self._is_safe_to_unlock():
+        error = errors.classify(self.location, result.stderr, result.status) if result.status else None
+        if isinstance(error, RepositoryLocked) and await self._is_safe_to_unlock():
             self._check(await self._run("unlock"))  # This removes only stale locks.
             return await self._run(*arguments, view=view)
         return result
