@@ -7,8 +7,9 @@ import re
 import struct
 from typing import BinaryIO
 
-from hasys.comparison.machine import Machine, open_without_blocking
+from hasys.comparison.machine import Machine
 from hasys.model.value_class import value_class
+from hasys.util.files import open_without_blocking
 
 _LOAD, _DYNAMIC = 1, 2
 """The types of ELF segments."""

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from hasys.model.mount_table import MOUNTINFO_PATH, Mount, parse_mountinfo
+from hasys.util.files import open_without_blocking
 
 MAX_TEXT_BYTES = 1024 * 1024
 """The size up to which a file is read as text."""
@@ -249,11 +250,6 @@ def is_remote(mount: Mount) -> bool:
 def is_below(path: str, *directories: str) -> bool:
     """Return whether a path is one of the directories or lies in one."""
     return any(path == directory or path.startswith(directory + "/") for directory in directories)
-
-
-def open_without_blocking(path: str, flags: int) -> int:
-    """Open a file without waiting, in case it has just been replaced by a named pipe."""
-    return os.open(path, flags | os.O_NONBLOCK)
 
 
 def read_virtual_file(path: str) -> str:

@@ -9,9 +9,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from functools import cache, cached_property
 
-from hasys.comparison.machine import Machine, open_without_blocking
+from hasys.comparison.machine import Machine
 from hasys.model.value_class import value_class
 from hasys.util import commands
+from hasys.util.files import open_without_blocking
 
 DPKG_STATUS, DPKG_INFO = "/var/lib/dpkg/status", "/var/lib/dpkg/info"
 _RPM_DATABASES = ("/var/lib/rpm/rpmdb.sqlite", "/var/lib/rpm/Packages", "/var/lib/rpm/Packages.db")

@@ -10,7 +10,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.text_file_decoding import decode
 from hasys.ocf.metadata import AgentError
-from hasys.util.files import check_private
+from hasys.util.files import check_private, read_regular
 
 MASK = "***"
 _MAX_FILE_BYTES = 64 * 1024
@@ -32,8 +32,7 @@ def read_secret_file(path: str) -> dict[str, str]:
         return {}
     try:
         check_private(Path(path))
-        with open(path, "rb") as file:
-            lines = decode(path, file.read(_MAX_FILE_BYTES)).split("\n")
+        lines = decode(path, read_regular(Path(path))[:_MAX_FILE_BYTES]).split("\n")
     except OSError as error:
         raise AgentError(
             msg("ocf.secret_file_unreadable", "cannot read secretFile {path}: {cause}", path=path, cause=error.strerror)

@@ -26,7 +26,7 @@ from hasys.model.text_file_decoding import decode
 from hasys.model.value_class import value_class
 from hasys.util import async_commands, commands
 from hasys.util.async_commands import MAX_OUTPUT_BYTES
-from hasys.util.files import check_private
+from hasys.util.files import check_private, read_regular
 from hasys.util.install_hints import install_command
 from hasys.v1 import objects_pb2 as pb
 
@@ -169,8 +169,7 @@ def read_secrets(path: Path) -> dict[str, str]:
     """Return the ``name=value`` options from a file that only root may read. Raise :class:`FenceFailed` on error."""
     try:
         check_private(path)
-        with path.open("rb") as file:
-            lines = decode(str(path), file.read(_MAX_SECRET_FILE_BYTES)).splitlines()
+        lines = decode(str(path), read_regular(path)[:_MAX_SECRET_FILE_BYTES]).splitlines()
     except OSError as e:
         raise FenceFailed(f"{path}: {e.strerror}") from None
     except Refused as e:

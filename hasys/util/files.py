@@ -24,24 +24,50 @@ if sys.platform == "win32":
 
 PUBLIC_MODE = 0o644
 """The mode of a world-readable file."""
+MAX_TEXT_BYTES = 16 << 20
+"""The size up to which a user's file is read, unless its reader has a lower limit."""
 _MAX_NAME_BYTES = 255
 
 
-def read_text(path: Path) -> str:
+def read_regular(path: Path, max_bytes: int | None = MAX_TEXT_BYTES) -> bytes:
+    """Return the content of a file. Raise ``OSError``, also if it is larger than ``max_bytes``, a pipe or a device.
+
+    A pipe would block, and merely opening a device can have effects. A link to /dev/null counts as an empty file.
+    """
+    mode = path.stat().st_mode
+    if not (stat.S_ISREG(mode) or stat.S_ISDIR(mode) or os.path.realpath(path) == os.devnull):
+        raise OSError(errno.EINVAL, msg("files.not_regular", "not a regular file"), str(path))
+    with open(path, "rb", opener=open_without_blocking) as file:
+        if max_bytes is None:
+            return file.read() or b""
+        content = bytearray()
+        while len(content) <= max_bytes:  # One call would allocate the whole limit, which the guard locks in memory.
+            if not (part := file.read(1 << 16)):
+                return bytes(content)
+            content += part
+    raise OSError(errno.EFBIG, msg("files.too_large", "larger than {limit} bytes", limit=max_bytes), str(path))
+
+
+def open_without_blocking(path: str, flags: int) -> int:
+    """Open a file without waiting, in case it has just been replaced by a named pipe."""
+    return os.open(path, flags | getattr(os, "O_NONBLOCK", 0))
+
+
+def read_text(path: Path, *, may_be_pipe: bool = False) -> str:
     """Read a configuration file that a user wrote.
 
     Raise ``OSError``, or :class:`ConfigRefused` if its encoding cannot be determined.
     """
     try:
-        return decode(str(path), path.read_bytes())
+        return decode(str(path), path.read_bytes() if may_be_pipe else read_regular(path))
     except Refused as e:
         raise ConfigRefused(str(e)) from None
 
 
-def read_or_empty(path: Path) -> bytes:
-    """Return the content of a file, or no bytes if it cannot be read."""
+def read_or_empty(path: Path, max_bytes: int | None = None) -> bytes:
+    """Return the content of a file, or no bytes if :func:`read_regular` fails. Give a limit for a user's file."""
     try:
-        return path.read_bytes()
+        return read_regular(path, max_bytes)
     except OSError:
         return b""
 

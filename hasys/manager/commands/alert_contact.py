@@ -40,7 +40,7 @@ def build_contact(
         mail.server, mail.port = _parse_server(server)
         mail.security = security or ("tls" if mail.port == DEFAULT_PORTS["tls"] else "starttls")
         mail.user, mail.sender = user, sender or (user if "@" in user else recipients[0])
-        contact.authority = read_text(ca) if ca else ""
+        contact.authority = read_text(ca, may_be_pipe=True) if ca else ""
         check_contact(contact)
         mail.password.value = _read_password(user) if user else ""
     return contact

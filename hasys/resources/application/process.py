@@ -27,6 +27,7 @@ from hasys.model.value_class import value_class
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.os_user_lookup import Account, AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
+from hasys.util.files import open_without_blocking
 from hasys.util.waiting import Attempts
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -327,7 +328,7 @@ def _check_executable(command: CommandSpec) -> None:
 def _check_interpreter(script: str) -> None:
     """Check the shebang line. The kernel reports a script as "not found" when its interpreter is missing."""
     try:
-        with open(script, "rb") as f:
+        with open(script, "rb", opener=open_without_blocking) as f:
             first_line = f.readline(256)
     except OSError:
         return  # It may be executable but not readable.

@@ -11,6 +11,8 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from hasys.util.files import read_regular
+
 
 def data_directory(command: Sequence[str], environment: Mapping[str, str]) -> str:
     """Return the data directory of a PostgreSQL start command, or "" if it has none or does not start PostgreSQL."""
@@ -34,7 +36,7 @@ def remove_if_stale(directory: str) -> bool:
     """
     file = Path(directory, "postmaster.pid")
     try:
-        pid = int(file.read_text().split(maxsplit=1)[0])
+        pid = int(read_regular(file).split(maxsplit=1)[0])
         if os.path.samestat(os.stat(f"/proc/{pid}/cwd"), os.stat(directory)):
             return False
         file.unlink()

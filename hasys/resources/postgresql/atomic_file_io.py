@@ -11,7 +11,7 @@ from pathlib import Path
 
 from hasys.config.state import records
 from hasys.linux import selinux
-from hasys.util.files import replace_file, replacing
+from hasys.util.files import read_regular, replace_file, replacing
 
 _BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"
 _CLIENTS_BEGIN = "# hasys clients begin: hasys keeps this block last, so your own rules take precedence"
@@ -20,7 +20,8 @@ _CLIENTS_END = "# hasys clients end"
 
 def read_file(path: Path) -> str:
     """Return the text of a user's file, whatever its encoding, or "" if it is missing. Raise ``OSError`` on failure."""
-    return path.read_text("utf-8", "surrogateescape") if path.exists() else ""
+    text = read_regular(path).decode("utf-8", "surrogateescape") if path.exists() else ""
+    return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def owner_ids(user: str) -> tuple[int, int]:

@@ -17,6 +17,7 @@ from hasys.linux.procfs import read_value
 from hasys.model.unit_status import UnitStatus, parse_units
 from hasys.resources.driver import TemporaryError
 from hasys.util import systemd
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 
 PACKAGE_UNIT_DIRS = (
     Path("/usr/local/lib/systemd/system"),
@@ -146,10 +147,7 @@ def read_environment(status: UnitStatus) -> Mapping[str, str]:
 
 
 def _read_text(path: Path) -> str:
-    try:
-        return path.read_text("utf-8", "replace")
-    except OSError:
-        return ""
+    return read_or_empty(path, MAX_TEXT_BYTES).decode(errors="replace")
 
 
 def _systemctl(*arguments: str) -> str:

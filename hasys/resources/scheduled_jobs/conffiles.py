@@ -21,7 +21,7 @@ from hasys.comparison.packages import DpkgDatabase, open_database
 from hasys.config.state import records
 from hasys.model import scheduled_jobs as names
 from hasys.model.crontab import CronLine, Crontab
-from hasys.util.files import replace_file, sync_directory
+from hasys.util.files import read_regular, replace_file, sync_directory
 
 
 def needs_stand_in(machine: Machine, name: str) -> bool:
@@ -155,7 +155,7 @@ def _copy_gates(old: str, new: str) -> str:
 
 
 def _read(path: Path) -> str:
-    return os.fsdecode(path.read_bytes())
+    return os.fsdecode(read_regular(path))
 
 
 def _replace(path: Path, text: str) -> None:

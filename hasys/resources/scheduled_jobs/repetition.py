@@ -22,7 +22,7 @@ from hasys.model.crontab import Crontab
 from hasys.model.errors import Refused
 from hasys.resources.scheduled_jobs import runs
 from hasys.util import commands, systemd
-from hasys.util.files import memory_file
+from hasys.util.files import memory_file, read_regular
 
 
 def start_run(machine: Machine, group: str, name: str, *, dry_run: bool) -> str:
@@ -74,7 +74,7 @@ def _execute(job: LocalJob) -> None:
     """Replace this process with the job, which gets the user, the variables and the input that cron gives it."""
     command, text, variables = f"cd / && {job.file}", "", {}
     if job.line:  # The inventory has replaced the bytes that are not UTF-8.
-        crontab = Crontab(os.fsdecode(Path(job.file).read_bytes()), names.crontab_user(job.source), home_of)
+        crontab = Crontab(os.fsdecode(read_regular(Path(job.file))), names.crontab_user(job.source), home_of)
         line = next(line for line in crontab.jobs if (line.id, line.group) == (job.line.id, job.group))
         command, text = line.split_input()
         if os.path.exists("/etc/debian_version"):

@@ -200,7 +200,7 @@ async def test_cluster_over_its_quota_moves_to_its_own_process(machine: Machine)
 async def test_store_that_blocks_is_reported_as_hung_while_its_neighbor_votes(machine: Machine) -> None:
     shop, stuck = machine.add("shop"), machine.add("stuck")
     await machine.wait_for(states.READY, shop, stuck)
-    secret = stuck.witness.lease_secret
+    secret = stuck.witness.key
     content = secret.read_bytes()
     secret.unlink()
     os.mkfifo(secret, 0o600)  # Reading it blocks, like a file on a hung file system.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -11,6 +12,8 @@ import pytest
 
 from hasys.linux import selinux
 from hasys.util.files import (
+    read_or_empty,
+    read_regular,
     read_text,
     replace_file,
     replace_files,
@@ -19,6 +22,26 @@ from hasys.util.files import (
 )
 from tests.support.fake_selinux import FakeSelinux, label
 from tests.support.full_disk import limit_file_size
+from tests.support.messages import pattern
+
+
+@pytest.mark.parametrize("read", [read_regular, read_text])
+def test_pipe_and_device_are_refused_without_blocking(tmp_path: Path, read: Callable[[Path], object]) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    for path in (pipe, Path("/dev/zero")):
+        with pytest.raises(OSError, match=pattern("files.not_regular")) as error:
+            read(path)
+        assert error.value.filename == str(path)
+        assert read_or_empty(path) == b""
+    (link := tmp_path / "masked").symlink_to(os.devnull)
+    assert not read(link)
+
+
+def test_file_above_the_limit_is_not_returned_in_part(tmp_path: Path) -> None:
+    (path := tmp_path / "file").write_bytes(b"abc")
+    assert (read_regular(path, 3), read_or_empty(path), read_or_empty(path, 2)) == (b"abc", b"abc", b"")
+    with pytest.raises(OSError, match=pattern("files.too_large")):
+        read_regular(path, 2)
 
 
 def test_replace_file_sets_content_and_mode(tmp_path: Path) -> None:

@@ -31,7 +31,7 @@ from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.util import commands
-from hasys.util.files import read_or_empty, replace_file
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty, read_regular, replace_file
 from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.group_settings.layout import Layout
 
@@ -62,11 +62,11 @@ def _list_named_files(own: Layout) -> Iterator[str]:
     for backup in (spec.backup for spec in layouts.databases(own).values()):
         defaults = _PGBACKREST_FILES if backup.stanza and not backup.repository else ()
         for path in [backup.config] if backup.config else (path for item in defaults for path in glob.glob(item)):
-            yield from (path, *_PGBACKREST_REFERENCE.findall(os.fsdecode(read_or_empty(Path(path)))))
+            yield from (path, *_PGBACKREST_REFERENCE.findall(os.fsdecode(read_or_empty(Path(path), MAX_TEXT_BYTES))))
 
 
 def _read_file(file: Path) -> SettingsFile:
-    return SettingsFile(os.fsdecode(file.read_bytes()), stat.S_IMODE(file.stat().st_mode), file.owner(), file.group())
+    return SettingsFile(os.fsdecode(read_regular(file)), stat.S_IMODE(file.stat().st_mode), file.owner(), file.group())
 
 
 def _open_settings(config: NodeConfig, name: str) -> ManagedConfig:

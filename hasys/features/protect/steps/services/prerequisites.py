@@ -16,6 +16,7 @@ from hasys.features.protect.steps.services.packages import PackageDatabase
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import FIRST_LOGIN_ID, Account, Findings, Fix, Prerequisites
+from hasys.util.files import read_regular
 
 
 def fingerprint(path: str) -> str:
@@ -27,7 +28,7 @@ def fingerprint(path: str) -> str:
     try:
         info = os.stat(path)
         if info.st_mode & stat.S_IROTH:
-            return hashlib.sha256(Path(path).read_bytes()).hexdigest()[:16]
+            return hashlib.sha256(read_regular(Path(path), None)).hexdigest()[:16]
     except OSError:
         return ""
     return f"{info.st_size}@{int(info.st_mtime)}"

@@ -13,7 +13,7 @@ from hasys.model.service_protection import Takeover
 from hasys.model.unit_status import UnitStatus
 from hasys.node.programs import show_unit, systemctl
 from hasys.util import systemd
-from hasys.util.files import read_or_empty
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 
 ALIAS_DIR = Path("/usr/local/lib/systemd/system")
 """A directory in which a link gives a unit another name without enabling it."""
@@ -65,4 +65,5 @@ def alias_links(status: UnitStatus) -> Iterator[Path]:
 
 
 def _read_setting(file: Path, name: str) -> list[str]:
-    return " ".join(re.findall(rf"^{name}=(.*)", read_or_empty(file).decode(errors="replace"), re.MULTILINE)).split()
+    text = read_or_empty(file, MAX_TEXT_BYTES).decode(errors="replace")
+    return " ".join(re.findall(rf"^{name}=(.*)", text, re.MULTILINE)).split()
