@@ -12,13 +12,14 @@ from hasys.model.difference_rules import PRIVATE_PREFIX
 
 MAX_SETTINGS = 150
 _MANAGED_TEXT = re.compile(
-    r"^# hasys (?:clients )?begin.*?^# hasys (?:clients )?ends?$|^[^\n]*# by hasys[^\n]*$", re.MULTILINE | re.DOTALL
+    r"^# hasys (?:clients )?begin(?>.*?^# hasys (?:clients )?(?=begin|ends?$))ends?$|^[^\n]*# by hasys[^\n]*$",
+    re.MULTILINE | re.DOTALL,
 )
 """The blocks and lines that hasys adds to the files of PostgreSQL."""
 _OVERRIDDEN_SETTING = re.compile(r"(primary_conninfo|primary_slot_name)\b")
 """The settings that only a PostgreSQL standby has. hasys overrides them, so their values in a file have no effect."""
 _COMMENT = re.compile(r"#(?!!|include(?:dir)?\s+\S+$)|;|//")
-_TRAILING_COMMENT = re.compile(r"""\s+#[^"']*$""")
+_TRAILING_COMMENT = re.compile(r"\s#")
 _SETTING = re.compile(r"(?:export )?([A-Za-z][\w.-]{0,47})(?: ?[=:] ?| )(.*?);?")
 _PER_NODE_SETTING = re.compile(
     r"(server[-_]?id|node[-_.]?(name|id)|report[-_]host|broker\.id"
@@ -82,7 +83,8 @@ def significant_lines(text: str) -> list[str]:
     for line in _MANAGED_TEXT.sub("", text).splitlines():
         content = line.strip()
         if content and not _COMMENT.match(content) and not _OVERRIDDEN_SETTING.match(content):
-            words = (_TRAILING_COMMENT.sub("", content) if "#" in content else content).split()
+            comment = _TRAILING_COMMENT.search(content, max(content.rfind('"'), content.rfind("'")) + 1)
+            words = (content[: comment.start()] if comment else content).split()
             lines.append(line[: len(line) - len(line.lstrip())] + " ".join(words).replace(" = ", "="))
     return lines
 

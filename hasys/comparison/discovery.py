@@ -49,19 +49,19 @@ _SERVICE_FILES = ("/etc/default", "/etc/sysconfig", "/etc/pam.d", "/etc/apparmor
 """The shared directories whose files affect how the service runs. The others hold things such as cron jobs."""
 _INACTIVE_NAME = re.compile(
     r"\..*|.*(~|-available|\.(bak|old|orig|save|swp|tmp|dist|example|sample|disabled|lock|pid|log|rpmnew|rpmsave))|"
-    r".*[.-](dpkg|ucf)-\w+|.*\.(bak|backup|old|orig)[._-].*|.*[._-]20\d{6}\w*|README.*|.*hasys.*|__pycache__|"
+    r".*[.-](dpkg|ucf)-\w+|.*\.(bak|backup|old|orig)[._-].*|.*[._-]20\d{6}\w{0,255}|README.*|.*hasys.*|__pycache__|"
     r".*\.quarantine"
 )
 """The names of backups, editors' files and other entries that no service reads."""
 _CODE_OR_CONFIGURATION = re.compile(
     r".*\.(py|sh|pl|rb|php|js|jar|war|so|lua|conf|cnf|cfg|ini|env|ya?ml|toml|properties|pem|crt|cer|key|jks|p12|keytab)"
-    r"|.*(config|settings)[^/]*\.(json|xml)|.*/(server|web|context)\.xml"
+    r"|.*(config|settings)[^/]{0,255}\.(json|xml)|.*/(server|web|context)\.xml"
 )
 _APPLICATION_ROOT = re.compile(r"/(opt|srv|usr/local)/(?!(s?bin|lib|libexec|etc|share)/)[^/]+(?=/)")
 _APPLICATION_DATA = frozenset(
     ("log", "logs", "tmp", "temp", "work", "cache", "data", "var", "uploads", "node_modules", "site-packages")
 )
-_COMMAND_WORD = re.compile(r"(?:^|[;|&(]|\b(?:exec|then|do|if))\s*([a-z][\w.+-]+)(?=\s|$)", re.MULTILINE)
+_COMMAND_WORD = re.compile(r"(?:^|[;|&(]|\b(?:exec|then|do|if))[ \t]*([a-z][\w.+-]{1,255}+)(?=\s|$)", re.MULTILINE)
 _DYNAMIC_IDS = range(61184, 65520)
 """The IDs that systemd allocates to a service for as long as it runs."""
 _PAM_WITHOUT_LOGINS = re.compile(r"cron|at$|sudo|util-linux|systemd|samba|postgresql|mariadb|mysql")

@@ -100,9 +100,7 @@ def _list_cron_lines(machine: Machine) -> Iterator[LocalJob]:
         if not (machine.user(user) if user else _is_trusted(machine, file)):
             continue
         for line in Crontab(machine.read_text(file), user, home_of).jobs:
-            command = line.command
-            for name, value in line.environment.items():
-                command = value.strip("'\"").join(re.split(rf"\$\{{?{re.escape(name)}\b\}}?", command))
+            command = line.expanded_command
             yield LocalJob(f"{path}:{line.id}", file, line.group, line.schedule, line.user, command, line=line)
 
 

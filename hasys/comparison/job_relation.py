@@ -40,8 +40,9 @@ _IMPLIED_PATHS = {
 }
 """The directories that programs change without naming them."""
 _WEB_SERVER = re.compile("nginx|apache|httpd|caddy")
-_URL = re.compile(r"\b(?:curl|wget|lynx)\b.*?\bhttp(s?)://(?:[^\s/@]+@)?([\w.-]+)(?::(\d{1,5}))?([^\s'\"]*)")
-_DISPATCHER = re.compile(r"run-parts\b.*/etc/cron\.(hourly|daily|weekly|monthly|yearly)\b|\brun-crons\b")
+_URL = re.compile(r"\b(?:curl|wget|lynx)\b(?:.*?\bhttp(s?)://(?:[^\s/@]+@)?([\w.-]+)(?::(\d{1,5}))?([^\s'\"]*)|.*)")
+"""Without a URL, it matches the rest of the line, which is then not searched again."""
+_DISPATCHER = re.compile(r"^(?>.*?run-parts\b).*/etc/cron\.(hourly|daily|weekly|monthly|yearly)\b|\brun-crons\b")
 _HASYS_COMMAND = re.compile(r"(?<![\w.-])hasys[ \t]+[a-z-]")
 _CONTAINERS_DIR = "/var/lib/docker/containers"
 _SYSTEM_DIRECTORY = re.compile(
@@ -93,8 +94,9 @@ def _uses(name: str) -> str:
 
 
 def _relate_rotation(machine: Machine, job: LocalJob, scope: JobScope, *, is_packaged: bool) -> str:
-    outside_blocks = re.sub(r"(?ms)\{.*?^\s*\}|\{.*?\}", " ", re.sub(r"(?m)^\s*#.*", "", job.text))
-    for pattern in re.findall(r"/[^\s\"']+", outside_blocks):
+    # A script in a block may contain braces, so a closing one that begins its line takes precedence.
+    text = re.sub(r"(?ms)\{.*?^[ \t]*\}|(\{.*)", r" \1", re.sub(r"(?m)^[ \t]*#.*", "", job.text))
+    for pattern in re.findall(r"/[^\s\"']{1,4095}", re.sub(r"\{[^}]*\}?", " ", text)):
         # A package also lists the places where its logs could be.
         if (
             not is_packaged
@@ -122,14 +124,14 @@ def _find_unit(machine: Machine, job: LocalJob, usage: JobUsage, scope: JobScope
         words.update(f"{word.removesuffix('.service')}.service" for word in re.findall(r"\w[\w@.-]*", arguments))
     files = {file for word in words for file in read_unit(machine, word).files[:1] if "@" not in file}  # Aliases
     for unit in scope.units:
-        if words & {unit, re.sub(r"@.*\.", ".", unit)} or files.intersection(read_unit(machine, unit).files[:1]):
+        if words & {unit, re.sub(r"@.{0,255}\.", ".", unit)} or files.intersection(read_unit(machine, unit).files[:1]):
             return unit
     return next((unit for unit in map(unit_of, _list_projects(machine, usage)) if unit in scope.units), "")
 
 
 def _list_projects(machine: Machine, usage: JobUsage) -> Iterator[str]:
     """Yield the Compose projects that a job may name, directly or through one of their containers."""
-    words = re.findall(r"\w[\w.-]*", " ".join(re.findall(r"\bdocker\b.*", usage.text)))
+    words = re.findall(r"\w[\w.-]{0,255}", " ".join(re.findall(r"\bdocker\b.*", usage.text)))
     yield from (word[: end.start()] for word in words for end in re.finditer("[-_]|$", word))
     for container in machine.list_directory(_CONTAINERS_DIR) if words else ():
         with suppress(ValueError, LookupError, TypeError):
@@ -139,7 +141,7 @@ def _list_projects(machine: Machine, usage: JobUsage) -> Iterator[str]:
 
 
 def _find_path(usage: JobUsage, scope: JobScope, *, is_packaged: bool) -> str:
-    words = {*map(os.path.basename, usage.programs), *re.findall(r"\bsnap\s.*\b(certbot)\.", usage.text)}
+    words = {*map(os.path.basename, usage.programs), *re.findall(r"(?m)^(?>.*?\bsnap\s).*\b(certbot)\.", usage.text)}
     implied = [path for word, path in _IMPLIED_PATHS.items() if word in words]
     for directory in scope.directories:
         # The machine's own packages read other packages' configuration, and walk directories such as /home.
@@ -193,7 +195,7 @@ def _find_request(usage: JobUsage, scope: JobScope) -> str:
     ports = {*scope.ports, *((80, 443) if any(map(_WEB_SERVER.search, scope.units)) else ())}
     for secure, host, port, path in _URL.findall(usage.text):
         # The public name of the site is unknown, but a page such as wp-cron.php is hardly that of another server.
-        if int(port or (443 if secure else 80)) in ports and (_is_this_host(host) or "cron" in path):
+        if host and int(port or (443 if secure else 80)) in ports and (_is_this_host(host) or "cron" in path):
             return f"http{secure}://{host}"
     return ""
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from hasys.comparison.job_inventory import LocalJob, home_of
 from hasys.comparison.machine import Machine, is_below
 from hasys.comparison.packages import PackageDatabase
+from hasys.model.shell_variables import MAX_PATH_CHARS, substitute
 
 MAX_SCRIPTS, MAX_PATHS = 20, 200
 """The numbers of scripts that are read for one job, and of paths that are followed in each."""
@@ -19,15 +20,17 @@ _PATH = re.compile(r"(?<![\w/.$})*\]])/\w[\w.+@-]*(?:/[\w.+@*-]+)*")
 _RELATIVE_PATH = re.compile(r"(?<![^\s;&|('\"])[\w.-]*[./][\w./-]+")
 _DIRECTORY = re.compile(r"(?:\bcd\s+|WorkingDirectory=)[\"']?(/[\w./+@-]*)")
 _HOME = re.compile(r"(?<![\w/])~(?=/)|\$HOME\b|\$\{HOME\}")
-_CONSTANT = re.compile(r"^\s*(?:export\s+)?(\w+)=[\"']?(/[\w./+@-]+)[\"']?\s*$", re.MULTILINE)
+_CONSTANT = re.compile(r"^[ \t]*(?:export\s+)?(\w+)=[\"']?(/[\w./+@-]+)[\"']?\s*$", re.MULTILINE)
 _COMMAND = re.compile(
-    r"(?:^|[;|&(`{]|\s-c\s+[\"']|\b(?:exec|then|else|do|if)\s)[ \t]*(?:\w+=\S*[ \t]+)*([\w/.+-]+)(?=([^;|&\n]*))",
+    r"(?:^|[;|&(`{]|\s-c\s+[\"']|\b(?:exec|then|else|do|if)\s)[ \t]*"
+    r"(?:\w+=(?>\S*?(?=\s|\Z|[;|&(`{]\w+=))[ \t]+)*([\w/.+-]+)",
     re.MULTILINE,
 )
+_ARGUMENTS = re.compile(r"[^;|&\n]*")
 _WRAPPERS = ("sudo", "runuser", "nice", "ionice", "flock", "timeout", "env", "nohup", "chronic", "xargs", "time")
 _SETTINGS_FILE = re.compile(
     r"(?:(?:^|[\s;&|])(?:\.|source)\s+|\s-c\s+(?=\S+\.(?:conf|cnf|cfg|ini|ya?ml|toml)\b)|"
-    r"--(?:defaults(?:-extra)?-file|config|password-file|exclude-from)[= ]|<\s*(?=\S+\.sql\b))"
+    r"--(?:defaults(?:-extra)?-file|config|password-file|exclude-from)[= ]|<\s*(?=[^\s<]+\.sql\b))"
     r"[\"']?(/[\w./+@-]+)",
     re.MULTILINE,
 )
@@ -53,7 +56,8 @@ def find_usage(machine: Machine, packages: PackageDatabase, job: LocalJob) -> Jo
 
 def _read_job(machine: Machine, packages: PackageDatabase, job: LocalJob) -> JobUsage:
     usage, home = JobUsage(), home_of(job.user)
-    search_path = f"{job.line.environment.get('PATH', '') if job.line else ''}:{_SEARCH_PATH}".split(":")
+    own_path = job.line.environment.get("PATH", "")[:MAX_PATH_CHARS] if job.line else ""
+    search_path = f"{own_path}:{_SEARCH_PATH}".split(":")
     # The text of a general tool, such as certbot or savelog, says nothing about the job that calls it.
     readable = ("", packages.owner_of(job.file if job.units else job.source))
     texts, seen = [(job.text, not job.is_rotation)], set[str]()
@@ -108,11 +112,13 @@ def _read_magic(machine: Machine, path: str) -> bytes:
 def _expand(text: str, home: str) -> str:
     """Remove comments and search paths, and replace the variables that stand for a path."""
     text = home.join(_HOME.split(re.sub(r"(?m)^[ \t]*(#|//).*|\bPATH=\S+", "", text)))
-    constants = dict(_CONSTANT.findall(text))
-    return re.sub(r"\$\{(\w+)\}|\$(\w+)", lambda match: constants.get(match[1] or match[2], match[0]), text)
+    return substitute(text, dict(_CONSTANT.findall(text)).get)
 
 
 def _list_commands(text: str) -> Iterator[str]:
-    for command, arguments in _COMMAND.findall(text):
-        words = [command, *(arguments.split() if os.path.basename(command) in _WRAPPERS else ())]
+    listed = 0  # The arguments of a wrapper include those of the wrappers within them.
+    for command in _COMMAND.finditer(text):
+        words, end = [command[1]], command.end()
+        if end > listed and os.path.basename(command[1]) in _WRAPPERS and (arguments := _ARGUMENTS.match(text, end)):
+            words, listed = words + arguments[0].split(), arguments.end()
         yield from (word for word in words if re.fullmatch(r"[A-Za-z][\w.+-]+", word))

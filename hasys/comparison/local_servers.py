@@ -21,7 +21,7 @@ DNS_PORT = 53
 """A resolver is no part of the applications that query it."""
 
 _LOCAL_PORT = re.compile(rf"{LOCAL_HOST}\]?(?::|['\"], *| +port[ =])(\d{{1,5}})\b")
-_PATH = re.compile(r"/[\w.@+/-]+")
+_PATH = re.compile(r"/[\w.@+/-]{1,4095}")
 _SOCKET_NAME = re.compile(r"^/+(var/)?run/|sock|\.s\.", re.IGNORECASE)
 
 

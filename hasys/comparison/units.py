@@ -42,7 +42,7 @@ def read_unit(machine: Machine, name: str) -> Unit:
 
 
 def _load(machine: Machine, name: str) -> Unit:
-    template = re.sub(r"@.*\.", "@.", name)
+    template = re.sub(r"@.{0,255}\.", "@.", name)
     candidates = (machine.locate(f"{directory}/{file}") for file in (name, template) for directory in SEARCH_PATH)
     main = next((location for location in candidates if location.is_file or location.path == "/dev/null"), None)
     if main is None:
@@ -77,4 +77,5 @@ def _apply_settings(settings: dict[str, list[str]], text: str) -> None:
         elif has_value and section != "[Install]" and name not in _IGNORED:
             earlier = settings.pop(name, [])
             if value:
-                settings[name] = [*(earlier if name.startswith(_LIST_PREFIXES) else ()), value]
+                settings[name] = earlier if name.startswith(_LIST_PREFIXES) else []
+                settings[name].append(value)

@@ -23,7 +23,7 @@ DEFAULT_REGION = "us-east-1"
 _BUCKET_PATH = re.compile(r"[A-Za-z0-9][\w.-]{1,254}(/\w[\w.-]*)*", re.ASCII)
 _ENDPOINT = re.compile(r"https?://([\w-]+(\.[\w-]+)*|\[[0-9A-Fa-f:.]+\])(:\d{1,5})?", re.ASCII)
 _REGION = re.compile(r"[\w-]{1,64}", re.ASCII)
-_CREDENTIAL = re.compile(r"^\s*(?:export )?aws_(\w+)[ \t]*=[ \t]*(\S+)\s*$", re.IGNORECASE | re.MULTILINE | re.ASCII)
+_CREDENTIAL = re.compile(r"^[ \t]*(?:export )?aws_(\w+)[ \t]*=[ \t]*(\S+)\s*$", re.IGNORECASE | re.MULTILINE | re.ASCII)
 
 
 @value_class

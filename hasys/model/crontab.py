@@ -4,26 +4,33 @@ from __future__ import annotations
 
 import hashlib
 import re
+from bisect import bisect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from hasys.model.scheduled_jobs import CONFIG_DIR, gate_program
+from hasys.model.shell_variables import MAX_PATH_CHARS, substitute
 
 MAX_COMMAND_BYTES = 998
 """Debian's cron ignores a whole crontab that has a longer command."""
+MAX_SHOWN_CHARS = 16 << 10
+"""The length up to which a command describes and identifies its job."""
 DISABLED_PREFIX = "# disabled by 'hasys unprotect': "
 
-_ASSIGNMENT = re.compile(r"""[ \t]*["']?([A-Za-z_][\w.-]*)["']?[ \t]*=[ \t]*(.*?)[ \t]*""")
+_ASSIGNMENT = re.compile(r"""[ \t]*["']?([A-Za-z_][\w.-]*)["']?[ \t]*=(.*)""")
 # cronie has a leading dash to suppress the log entry, and -n to mail only failures.
 _SCHEDULE = r"[ \t]*-?(?P<schedule>@[a-z]+|[\d*~]\S*(?:[ \t]+\S+){4})[ \t]+"
 _COMMAND = rf"(?:-n[ \t]+)?)(?:{CONFIG_DIR}/(?P<group>[a-z0-9-]+)/gate *\|\| *exit(?: 0)? *; *)?(?P<command>\S.*)"
 _PERSONAL_LINE = re.compile(rf"(?P<head>{_SCHEDULE}{_COMMAND}")
-_SYSTEM_LINE = re.compile(rf"(?P<head>{_SCHEDULE}(?P<user>\S+)[ \t]+{_COMMAND}")
+_SYSTEM_LINE = re.compile(rf"(?P<head>{_SCHEDULE}(?P<user>[^\s\0]+)[ \t]+{_COMMAND}")
 _SECRET = re.compile(
-    r"""(\s-p|(?:pass(?:word|wd|phrase)?|pwd|secret|token|key)\w*=|\s(?:--password|-a|Bearer)\s+(?!/)|sshpass\s+-p\s+|"""
-    r"""\s(?:-u|--user)\s*\w+:|://[^\s/:]+:(?=\S*@)|://[^\s?]+\?)('[^']*'|"[^"]*"|[^\s'"]+)""",
+    r"(\s-p|\b(?>\w*?(?:pass|pwd|secret|token|key))\w*=|\s(?:--password|-a|Bearer)\s+(?!/)|sshpass\s+-p\s+|"
+    r"\s(?:-u|--user)\s*\w+:|://[^\s/:]+:(?=[^\s@]{0,1000}+@)|://[^\s?]{1,1000}+\?)"
+    r"""('[^']*'|"[^"]*"|[^\s'"]+)""",
     re.IGNORECASE,
 )
+"""The IDs of jobs are stored, and depend on what this matches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,16 +63,22 @@ class CronLine:
         """Everything that decides when and how the job runs."""
         return *self.head.split(), self.command, *(f"{k}={v}" for k, v in sorted(self.environment.items()))
 
+    @property
+    def expanded_command(self) -> str:
+        """The command with the values of the crontab's variables."""
+        get = self.environment.get
+        return substitute(self.command, lambda name: (value := get(name)) and value[:MAX_PATH_CHARS].strip("'\""))
+
     def split_input(self) -> tuple[str, str]:
         """Return what the shell gets as its command and as its input, which follows an unescaped percent sign."""
-        parts = [""]
+        parts: list[list[str]] = [[]]
         for piece in re.findall(r"\\?.", self.command):
             if piece == "%":
-                parts.append("")
+                parts.append([])
             else:
-                parts[-1] += "%" if piece == "\\%" else piece
-        text = "\n".join(parts[1:])
-        return parts[0], text and text.removesuffix("\n") + "\n"
+                parts[-1].append("%" if piece == "\\%" else piece)
+        text = "\n".join(map("".join, parts[1:]))
+        return "".join(parts[0]), text and text.removesuffix("\n") + "\n"
 
     def fits_gate(self, group: str) -> bool:
         return len(self.render(group).encode(errors="replace")) - len(self.head) <= MAX_COMMAND_BYTES
@@ -73,6 +86,28 @@ class CronLine:
     def render(self, group: str) -> str:
         """Return the line with the gate of a group, or without a gate."""
         return self.head + (f"{gate_program(group)} || exit 0; " if group else "") + self.command
+
+
+@dataclass(frozen=True, eq=False)
+class _Environment(Mapping[str, str]):
+    """The variables at one line. A copy for each job would take quadratic time and memory."""
+
+    assignments: Mapping[str, Sequence[tuple[int, str]]]
+    """The index and the value of every line of the crontab that sets a variable."""
+    index: int
+    default: Callable[[str], str]
+
+    def __getitem__(self, name: str) -> str:
+        count = bisect(self.assignments[name], (self.index, ""))
+        if not count or (value := self.assignments[name][count - 1][1]) == self.default(name):
+            raise KeyError(name)
+        return value
+
+    def __iter__(self) -> Iterator[str]:
+        return (name for name in self.assignments if name in self)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
 
 
 HomeLookup = Callable[[str], str]
@@ -126,12 +161,14 @@ class Crontab:
 
     def _parse(self, variables: dict[str, str]) -> Iterator[CronLine]:
         pattern = _PERSONAL_LINE if self.user else _SYSTEM_LINE
+        assignments: dict[str, list[tuple[int, str]]] = {}
         for index, line in enumerate(self.text.split("\n")):
             if assignment := _ASSIGNMENT.fullmatch(line):
-                variables[assignment[1]] = assignment[2]
+                variables[assignment[1]] = assignment[2].strip(" \t")
+                assignments.setdefault(assignment[1], []).append((index, variables[assignment[1]]))
             elif job := pattern.fullmatch(line):
                 user, schedule = self.user or job["user"], " ".join(job["schedule"].split())
-                own = {name: value for name, value in variables.items() if value != self._default(name, user)}
+                own = _Environment(assignments, index, partial(self._default, user=user))
                 yield CronLine(index, job["head"], schedule, user, job["command"], job["group"] or "", own)
 
     def _assign(self, current: dict[str, str], wanted: Mapping[str, str], user: str) -> Iterator[str]:
@@ -149,5 +186,5 @@ class Crontab:
 
 
 def mask_secrets(command: str) -> str:
-    """Return a command without the usual forms of passwords."""
-    return _SECRET.sub(r"\1***", command)
+    """Return the beginning of a command without the usual forms of passwords."""
+    return _SECRET.sub(r"\1***", command[:MAX_SHOWN_CHARS])

@@ -33,7 +33,7 @@ REDACTED = "(hidden)"
 _SECRET_FIELDS = frozenset({"env", "options"})
 """The fields in which users put passwords: the environment of programs and the options of fence agents."""
 _SECRET_ASSIGNMENT = re.compile(
-    r"(?i)((?:pass(?:word|wd|phrase)?|secret|token|api_?key|authorization)\w*[\"']?\s*[=:]\s*(?:bearer |basic )?[\"']?)"
+    r"(?i)(\b(?>\w*?(?:pass|secret|token|api_?key|authorization))\w*[\"']?\s*[=:]\s*(?:bearer |basic )?[\"']?)"
     r"[^\s\"',;&]+"
 )
 _URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/@:]*:[^\s/@]+(?=@)")

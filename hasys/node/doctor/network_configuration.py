@@ -26,9 +26,9 @@ _PROFILE_FILES = (
     "network/interfaces.d/*",
 )  # fmt: skip
 """The files below /etc in which NetworkManager, wicked, systemd-networkd, netplan and ifupdown store addresses."""
-_SINGLE_ADDRESS = re.compile(r"""(?im)^\s*(?:address\d*|ipaddr\w*|ipv6addr)[ \t=]+["']?([0-9a-f.:]+)""")
-_ADDRESS_LIST = re.compile(r"(?im)^\s*(?:addresses[:=]|ipv6addr_secondaries=|- (?!\w+: ))([^#\n]*)")
-_WITH_PREFIX = re.compile(r"(?i)([0-9a-f.:]+)/\d")
+_SINGLE_ADDRESS = re.compile(r"""(?im)^[ \t]*(?:address\d*|ipaddr\w*|ipv6addr)[ \t=]+["']?([0-9a-f.:]+)""")
+_ADDRESS_LIST = re.compile(r"(?im)^[ \t]*(?:addresses[:=]|ipv6addr_secondaries=|- (?!\w+: ))([^#\n]*)")
+_WITH_PREFIX = re.compile(r"(?i)(?<![0-9a-f.:])([0-9a-f.:]+)/\d")
 """An interface's address in a list. The addresses of name servers, which use the same key, have no prefix length."""
 
 _RULESET_FILES = ("nftables.conf", "nftables.d/*", "nftables/*", "nftables/rules/*", "sysconfig/nftables.conf")

@@ -8,14 +8,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.config import NodeConfig
-from hasys.linux.procfs import read_value
 from hasys.model.errors import HasysError
 from hasys.node.volumes.host_drbd_inspection import DRBD_CONFIG_DIR
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.postgresql import local_instance_discovery
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 from hasys.v1 import objects_pb2 as pb
 
-_DRBD_ADDRESS = re.compile(r"^\s*address\s[^;#]*:(\d+)\s*;", re.MULTILINE)
+_DRBD_ADDRESS = re.compile(r"^[ \t]*address\s[^;#]{0,255}:(\d+)\s*;", re.MULTILINE)
 
 
 def replication_ports(config: NodeConfig) -> list[str]:
@@ -37,5 +37,6 @@ def resource_ports(objects: Iterable[pb.Object], node: str, drbd_directory: Path
             with suppress(HasysError):  # Not installed here; the group's status reports that.
                 yield local_instance_discovery.find_cluster(obj.postgresql.spec.cluster).port
         elif obj.HasField("replicated_volume") and obj.replicated_volume.metadata.group in groups:
-            settings = read_value(drbd_directory / f"{obj.replicated_volume.spec.drbd_resource}.res")
+            file = drbd_directory / f"{obj.replicated_volume.spec.drbd_resource}.res"
+            settings = read_or_empty(file, MAX_TEXT_BYTES).decode(errors="replace")
             yield from map(int, _DRBD_ADDRESS.findall(settings))

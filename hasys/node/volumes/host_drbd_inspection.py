@@ -20,7 +20,7 @@ from hasys.model.drbd_status import Volume, major_version
 from hasys.model.drbd_volume_config import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 from hasys.model.errors import Refused
 from hasys.util import commands
-from hasys.util.files import nearest_existing
+from hasys.util.files import nearest_existing, read_regular
 from hasys.util.install_hints import DNF, install_command
 
 DRBD_CONFIG_DIR = Path("/etc/drbd.d")
@@ -31,7 +31,7 @@ COMMAND_TIMEOUT_SECONDS = 60.0
 """The default timeout for a command that does not process much data."""
 POLL_SECONDS = 0.5
 _MINOR_PATTERN = re.compile(r"\bminor (\d+);")
-_PORT_PATTERN = re.compile(r"^\s*address\s.*:(\d+);", re.MULTILINE)
+_PORT_PATTERN = re.compile(r"^[ \t]*address\s.*:(\d+);", re.MULTILINE)
 
 
 def run(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> str:
@@ -131,7 +131,7 @@ def read_plan(name: str) -> VolumePlan | None:
     """
     file = DRBD_CONFIG_DIR / f"{name}.res"
     if file.exists():
-        plan = from_resource_file(file.read_text("utf-8", "replace"))
+        plan = from_resource_file(read_regular(file).decode(errors="replace"))
         if plan is None:
             raise Refused(
                 msg(

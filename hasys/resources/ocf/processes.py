@@ -24,7 +24,7 @@ PROC = Path("/proc")
 MAX_PASSES = 10
 """The limit on the passes that catch the processes which were forked during the previous pass."""
 _MOVABLE_UNIT = re.compile(r"pacemaker(_remote)?\.service|session-\w+\.scope")
-_PID_DIRECTIVE = re.compile(r"""^\s*(?:pid|PidFile)\s+["']?(/[^\s;"'$]+)""", re.MULTILINE)
+_PID_DIRECTIVE = re.compile(r"""^[ \t]*(?:pid|PidFile)\s+["']?(/[^\s;"'$]+)""", re.MULTILINE)
 _PID_LINE = re.compile(r" *([0-9]{1,9}) *$", re.MULTILINE)
 """The first line of a PID file. A login shell may have written its banner there instead."""
 _MAX_FILE_BYTES = 256 * 1024

@@ -8,7 +8,6 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds.ocf_resource import is_standard_agent
@@ -16,10 +15,11 @@ from hasys.model.coded_messages import program_output
 from hasys.ocf.environment import SYSTEM_PATH
 from hasys.resources.driver import TemporaryError
 from hasys.util import async_commands
+from hasys.util.files import read_regular
 
 SAVE_TIMEOUT_SECONDS = 600.0
 _MAX_INCLUDE_DEPTH = 8
-_SETTING = re.compile(r"""^[ \t]*([\w-]+)[ \t]+(["']?)(.*?)\2\s*$""", re.MULTILINE)
+_SETTING = re.compile(r"""^[ \t]*([\w-]+)[ \t]++(["']?)(.*)\2(?<=\S)\s*$""", re.MULTILINE)
 _DATA_FILES = {"appenddirname": "appendonlydir", "appendfilename": "appendonly.aof", "dbfilename": "dump.rdb"}
 
 
@@ -29,7 +29,7 @@ def is_redis(agent: str) -> bool:
 
 async def query(parameters: Mapping[str, str], *command: str, timeout: float) -> str:
     """Return the response to a command. Connect as the resource agent does. Raise ``HasysError`` or ``OSError``."""
-    config = os.fsdecode(await anyio.Path(parameters.get("config", "")).read_bytes())
+    config = os.fsdecode(await to_thread.run_sync(read_regular, Path(parameters.get("config", ""))))
     environment = {"PATH": SYSTEM_PATH}
     if passwords := [value for name, _, value in _SETTING.findall(config) if name == "requirepass"]:
         environment["REDISCLI_AUTH"] = passwords[-1]
@@ -56,7 +56,7 @@ def list_data_files(parameters: Mapping[str, str]) -> dict[str, Path]:
 
 def _read_settings(file: str, depth: int = 0) -> dict[str, str]:
     settings: dict[str, str] = {}
-    for name, _, value in _SETTING.findall(os.fsdecode(Path(file).read_bytes())):
+    for name, _, value in _SETTING.findall(os.fsdecode(read_regular(Path(file)))):
         settings[name.lower()] = value
         if name.lower() == "include" and depth < _MAX_INCLUDE_DEPTH:
             for included in sorted(glob.glob(value)):

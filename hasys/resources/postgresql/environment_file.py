@@ -10,7 +10,7 @@ from hasys.resources.postgresql.configuration.syntax import split_lines
 from hasys.resources.postgresql.local_instance_discovery import SETTING_TIMEOUT_SECONDS, PostgresCluster, setpriv_prefix
 from hasys.util import commands
 
-_LINE = re.compile(r"\s*([A-Za-z_]\w*)\s*[=\s]\s*(?:'((?:[^'\\\0]|\\.|'')*)'|([^\s#'=\0]+))\s*(?:#.*)?", re.ASCII)
+_LINE = re.compile(r"\s*([A-Za-z_]\w*)(?:\s*=\s*|\s+)(?:'((?:[^'\\\0]|\\.|'')*)'|([^\s#'=\0]+))\s*(?:#.*)?", re.ASCII)
 _IGNORED = re.compile(r"PG(DATA|PORT|PASSWORD|SERVICE|HOSTADDR|TARGETSESSIONATTRS|SSL\w*)")
 """The variables that would move the server, or break the connection of a standby to its primary."""
 _EXPORT_SCRIPT = 'eval "unset HASYS_EXPORTS; export $HASYS_EXPORTS"; exec "$@"'

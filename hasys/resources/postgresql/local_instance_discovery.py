@@ -22,12 +22,13 @@ from hasys.resources.postgresql.distribution_unit import ServerUnit
 from hasys.resources.postgresql.program_directories import command_as_owner, find_bin_dir, program_version
 from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util import commands
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 
 MIN_VERSION = 13
 """The first version whose standbys can switch to another primary without a restart."""
 SETTING_TIMEOUT_SECONDS = 10.0
 """The time within which ``postgres -C`` reads a setting, unless the disk hangs."""
-_DATA_DIRECTORY_SETTING = re.compile(r"^\s*data_directory\b\s*=?\s*'([^']+)'", re.M)
+_DATA_DIRECTORY_SETTING = re.compile(r"^[ \t]*data_directory\b\s*+=?\s*'([^']+)'", re.M)
 _LOG_PREFIX = re.compile(r"^.*?(?=\b[A-Z]+:  )")
 _DEBIAN_NAME = re.compile(r"(\d+)/([\w.-]+)")
 MANAGED_CONFIG_NAME = "zz-hasys.conf"
@@ -210,7 +211,8 @@ def find_directories(name: str, *, etc: Path = Path("/etc/postgresql")) -> tuple
 
 
 def _configured_data_directory(config_dir: Path) -> Path:
-    return Path([config_dir, *_DATA_DIRECTORY_SETTING.findall(read_value(config_dir / "postgresql.conf"))][-1])
+    text = read_or_empty(config_dir / "postgresql.conf", MAX_TEXT_BYTES).decode(errors="replace")
+    return Path([config_dir, *_DATA_DIRECTORY_SETTING.findall(text)][-1])
 
 
 def _version_of(config_dir: Path, units: Sequence[ServerUnit]) -> int:

@@ -93,7 +93,7 @@ _NO_ARCHIVING_IN_COPIES = f"{_SPEC_MARKER}# Only in effect in a restored base ba
 """The role file overrides this. The user's own ``archive_command`` may name the stanza of the original too."""
 CONDITIONAL_SETTINGS = ("wal_level", "max_wal_senders", "listen_addresses")
 """The settings that hasys overrides only if the user's value does not allow replication or failover."""
-_INCLUDE_CONF_D = re.compile(r"\s*include_dir\b\s*=?\s*'conf\.d'")
+_INCLUDE_CONF_D = re.compile(r"\s*include_dir\b\s*+=?\s*'conf\.d'")
 _PASSWORDLESS_RULE = re.compile(r"^[ \t]*host[^#\n]*[ \t](trust|ident)\b", re.M)
 """A network rule of pg_hba.conf that asks for no secret. It must not admit the superuser that hasys adds."""
 _START_CONF_MARKER = "# hasys starts and stops this cluster"

@@ -145,8 +145,9 @@ def rotation_state(group: str) -> str:
 
 def rotation_config(group: str, machine_config: str) -> str:
     """Return a configuration with the defaults that applied to the rules in /etc/logrotate.d."""
-    defaults = re.split(r"(?m)^\s*include\s+/etc/logrotate\.d", machine_config)[0]
-    defaults = re.sub(r"(?ms)^[ \t]*[\"'/].*?^\s*\}|^[ \t]*(?:#|include\s)[^\n]*\n", "", defaults)
+    defaults = re.split(r"(?m)^[ \t]*include\s+/etc/logrotate\.d", machine_config)[0]
+    defaults = re.sub(r"(?ms)^[ \t]*[\"'/].*?^[ \t]*\}|(^[ \t]*[\"'/].*)", r"\1", defaults)
+    defaults = re.sub(r"(?m)^[ \t]*(?:#|include\s).*\n", "", defaults)
     return f"{header(group)}{defaults}\ninclude {names.moved_path(group, names.LOGROTATE_DIR)}\n"
 
 

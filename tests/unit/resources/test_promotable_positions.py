@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
+from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
-import anyio
 import pytest
 
 from hasys.ocf.exit_codes import ExitCode
@@ -77,11 +77,11 @@ async def test_standby_waits_for_the_last_position(
     ],
 )
 async def test_redis_must_have_the_offset_in_the_same_stream(
-    output: str, has_received: bool, monkeypatch: pytest.MonkeyPatch
+    output: str, has_received: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     service, run = redis_service(), AsyncMock(return_value=SimpleNamespace(stdout=output))
-    service.load_parameters.return_value = {}
-    monkeypatch.setattr(anyio.Path, "read_bytes", AsyncMock(return_value=b'requirepass "a b"\n# requirepass \xb0\n'))
+    service.load_parameters.return_value = {"config": str(tmp_path / "redis.conf")}
+    (tmp_path / "redis.conf").write_bytes(b'requirepass "a b"\n# requirepass \xb0\n')
     monkeypatch.setattr(async_commands, "run", run)
     assert await positions.has_received(service, "a:100") is has_received
     assert run.call_args.kwargs["environment"]["REDISCLI_AUTH"] == "a b"

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import os
+import tracemalloc
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.comparison.collector import Collector, GroupRequest
 from hasys.comparison.coverage import GroupState
+from hasys.comparison.job_inventory import list_jobs
+from hasys.comparison.job_usage import find_usage
 from hasys.comparison.machine import Machine
 from hasys.comparison.requirements import Requirements
 from hasys.features.protect.steps.services.job_runs import is_run_of
@@ -24,6 +28,7 @@ from hasys.resources.scheduled_jobs import templates, timers
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.kind_registration import SCHEDULED_JOBS
 from hasys.resources.scheduled_jobs.runs import Activity, Runs, name_runs
+from hasys.util.files import read_regular
 from hasys.v1 import objects_pb2 as pb
 from tests.support.job_server import GATE, SHOP, Server, add_each_kind
 from tests.support.messages import pattern
@@ -68,6 +73,38 @@ def test_job_is_taken_or_listed_as_left(n1: Server, line: str, belongs: bool) ->
     n1.write("/etc/crontab", f"0 1 * * * {line}\n")
     plan = n1.find()
     assert (len(plan.taken), len(plan.left)) == ((1, 0) if belongs else (0, 1))
+
+
+@pytest.mark.parametrize(
+    ("crontab", "script"),
+    [
+        pytest.param("", "INSERT INTO t VALUES " + "(1,'a')," * 3000, id="commands in one line"),
+        pytest.param("", "(env " * 3000, id="wrappers in one line"),
+        pytest.param("", f"A=/{'a' * 4000}\n{'$A ' * 4000}", id="references to a long value"),
+        pytest.param("".join(f"V{n}=$V{n + 1} $V{n + 1}\n" for n in range(17)), "", id="chained variables"),
+        pytest.param("".join(f"V{n}=a\n@reboot root a\n" for n in range(1000)), "", id="variables and jobs"),
+    ],
+)
+def test_small_files_do_not_take_much_memory(n1: Server, crontab: str, script: str) -> None:
+    n1.write("/etc/crontab", f"{crontab}@daily root /opt/job.sh $V0\n")
+    n1.write("/opt/job.sh", f"#!/bin/sh\n{script}\nmysqldump shop\n")
+    machine = Machine(str(n1.root))
+    packages = Mock(owner_of=lambda path: "")
+    tracemalloc.start()
+    try:
+        usage = find_usage(machine, packages, list_jobs(machine)[-1])
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert "mysqldump" in usage.text
+    assert peak < 5 << 20
+
+
+def test_pipe_in_place_of_a_crontab_is_neither_read_nor_replaced(n1: Server) -> None:
+    os.mkfifo(n1.files.path("/etc/crontab"))
+    assert not n1.files.list_jobs()
+    with pytest.raises(OSError, match=pattern("files.not_regular")):
+        n1.files.write("/etc/crontab", "")
 
 
 def test_packages_keep_their_housekeeping_and_their_unused_cron_files(n1: Server) -> None:
@@ -389,14 +426,13 @@ def test_crontab_that_cannot_be_read_is_not_replaced(n1: Server, n2: Server, mon
     add_each_kind(n1)
     n1.files.take(n1.find().names)
     n2.write("/etc/crontab", "@daily root own\n")
-    read_bytes = Path.read_bytes
 
     def fail(path: Path) -> bytes:
         if path == n2.root / "etc/crontab":
             raise OSError("bad sector")
-        return read_bytes(path)
+        return read_regular(path)
 
-    monkeypatch.setattr(Path, "read_bytes", fail)
+    monkeypatch.setattr("hasys.resources.scheduled_jobs.job_files.read_regular", fail)
     with pytest.raises(OSError, match="bad sector"):
         install_definitions(n2.files, export_definitions(n1.files))
     assert (n2.root / "etc/crontab").read_text() == "@daily root own\n"

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from hasys.model.coded_messages import msg
 
 _ASSIGNMENT = re.compile(r"\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)")
-_EXPORT = re.compile(r"\s*export(\s+[A-Za-z_][A-Za-z0-9_]*)+\s*;?\s*(#.*)?")
+_EXPORT = re.compile(r"\s*export(\s+[A-Za-z_][A-Za-z0-9_]*)+\s*+;?\s*(#.*)?")
 """Matches an ``export`` of existing variables, which adds no information."""
-_LINE_END = re.compile(r"(;\s*(export\s+[A-Za-z_][A-Za-z0-9_]*\s*;?\s*)?)?(#.*)?")
+_LINE_END = re.compile(r"(;\s*(export\s+[A-Za-z_][A-Za-z0-9_]*\s*+;?\s*)?)?(#.*)?")
 _UNQUOTED_TEXT = re.compile(r"[^\s\"'\\$`;&|<>()#]*")
 
 

@@ -56,7 +56,7 @@ async def resume_backups(
     old = resource.spec.backup.stanza
     if not resource.spec.backup.read_only:  # An earlier run has done this.
         return
-    if any(re.search(rf"^\s*\[{re.escape(old)}[]:]", file.text, re.MULTILINE) for file in settings):
+    if any(re.search(rf"^[ \t]*\[{re.escape(old)}[]:]", file.text, re.MULTILINE) for file in settings):
         warn(read_only_message(name, old))  # A new stanza would lack the settings of that section, such as its cipher.
         return
 

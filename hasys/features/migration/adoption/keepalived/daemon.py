@@ -68,7 +68,7 @@ def start_for_handover(unit: str, installation: Installation, held: Collection[s
     kill(unit)
     discard_handover(unit, installation)
     text, placeholders = handover_config.render(installation.read_entries(), held)
-    match = re.search(r"argv\[\]=(.*?) ; ignore_errors", systemd.show(unit, "ExecStart")["ExecStart"])
+    match = re.search(r"(?m)^(?>.*?argv\[\]=)(.*?) ; ignore_errors", systemd.show(unit, "ExecStart")["ExecStart"])
     command = f'{match[1] if match else "/usr/sbin/keepalived"} --use-file="{installation.handover_config}"'
     _write(installation.handover_config, text, 0o600)
     _write(_runtime_drop_in(unit), f"[Unit]\nConditionPathExists=\n[Service]\nExecStart=\nExecStart={command}\n", 0o644)

@@ -18,7 +18,7 @@ from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
 from hasys.util import commands, systemd
 
 CONTROL_TIMEOUT_SECONDS = 60.0
-_COMMAND = re.compile(r"argv\[\]=(?:\S+ )*?(/\S*/patroni)(?: ([^\s;-]\S*))? ;")
+_COMMAND = re.compile(r"(?m)^(?>.*?argv\[\]=)(?:\S+ )*?(/\S*/patroni)(?: ([^\s;-]\S*))? ;")
 _VARIABLE = re.compile(r"\$\{?(\w+)\}?")
 _OVERRIDES = {
     "PATRONI_NAME": ("name",),

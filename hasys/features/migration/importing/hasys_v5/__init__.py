@@ -22,8 +22,8 @@ from hasys.model.timing import PROFILES, InvalidTiming, format_seconds
 
 _SECONDS_PATTERN = re.compile(r"\d{1,5}(\.\d{1,3})?")
 _DISABLED_VALUES = ("", "0", "n", "no", "off", "none", "false", "disable", "disabled")
-_INTERVAL_NAME = re.compile(r"HB_\w*(INTERVAL|TIME|PERIOD|CYCLE)\w*")
-_MISS_COUNT_NAME = re.compile(r"HB_\w*(COUNT|CNT|RETRY|MISS|FAIL|LIMIT)\w*")
+_INTERVAL_NAME = re.compile(r"HB_(?>\w*?(INTERVAL|TIME|PERIOD|CYCLE))\w*")
+_MISS_COUNT_NAME = re.compile(r"HB_(?>\w*?(COUNT|CNT|RETRY|MISS|FAIL|LIMIT))\w*")
 _SECRET_NAME = re.compile(r"PASS|PWD|SECRET|TOKEN|_PW\b", re.IGNORECASE)
 _MEMBER_VARIABLES = ("HB_GRPN", "HB_SYSN", "HB_TCPG", "HB_TCPH", "HB_TCPG1", "HB_TCPH1")
 """The variables for the group, this server, and the public and heartbeat addresses of both servers."""

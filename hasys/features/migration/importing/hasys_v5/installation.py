@@ -43,7 +43,7 @@ _OWN_SCRIPT = msg("import_v5.own_file", "taken to be a part of HA_SYS itself")
 _UNRECOGNIZED = msg("import_v5.unrecognized_file", "not recognized; if the group needs it, add a resource for it")
 _PROCESS_SEARCH = re.compile(
     r"""\b(?:(?:pidof|pgrep\ -x)\ +["']?(?P<name>\w[\w.-]{0,63})
-         | (?:pgrep(?:\ -f)?|ps\ [\w -]+(?:\|\ *grep\ -v\ \w+\ *)?\|\ *grep)\ +["']?(?P<part>[\w/][\w./-]{0,99})
+         | (?:pgrep(?:\ -f)?|ps\ [\w -]{1,99}(?:\|\ *grep\ -v\ \w+\ *)?\|\ *grep)\ +["']?(?P<part>[\w/][\w./-]{0,99})
         )(?=["']|\ *(?:$|[|>;)`&]|2>))""",
     re.VERBOSE,
 )

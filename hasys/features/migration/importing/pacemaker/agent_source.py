@@ -49,7 +49,7 @@ def drop_unread_parameters(primitive: Resource, translation: Translation, read_a
     severity = Severity.SETTING if primitive.provider in ("heartbeat", "pacemaker", "linbit") else Severity.CONSTRAINT
     for parameters in (translation.spec.get("parameters", {}), translation.secrets):
         for name in [name for name in parameters if name not in GENERIC_PARAMETERS]:
-            if not re.search(rf"""(OCF_RESKEY_|<parameter\s[^>]*?name=["']){re.escape(name)}\b""", source):
+            if not re.search(rf"""(OCF_RESKEY_|<parameter\s[^<>]*?name=["']){re.escape(name)}\b""", source):
                 del parameters[name]
                 reason = msg("pacemaker_import.unread_parameter", "the agent on this machine has no such parameter")
                 translation.report.omit(parameters_of(primitive)[name].line, f"{primitive.id} {name}", reason, severity)

@@ -8,7 +8,7 @@ from functools import lru_cache
 from hasys.ocf.agents import agent_path
 
 _MAX_FILE_BYTES = 1 << 20
-_PROSE = re.compile(rb"^[ \t]*#[^\n]*|<longdesc.*?</longdesc>", re.MULTILINE | re.DOTALL)
+_PROSE = re.compile(rb"^[ \t]*#[^\n]*|<longdesc(?>.*?(?=</?longdesc))</longdesc>", re.MULTILINE | re.DOTALL)
 _COMMAND = re.compile(rb"(?<![\w$])(attrd_updater|cibadmin|crm_(?:attribute|mon|node|resource|ticket)|stonith_admin)\b")
 
 

@@ -19,7 +19,7 @@ from hasys.features.migration.importing.sources import Files
 from hasys.model.coded_messages import msg
 
 _SECRET_NAME = re.compile(r"PASS|PWD|SECRET|TOKEN|KEY|CREDENTIAL", re.IGNORECASE)
-_SECRET_VALUE = re.compile(r"://[^/\s]*:[^/\s]*@|(password|pwd)\s*=", re.IGNORECASE)
+_SECRET_VALUE = re.compile(r"://[^/\s:]*:[^/\s]*@|(password|pwd)\s*=", re.IGNORECASE)
 _SAFEKIT_REFERENCE = re.compile(r"\$\{?SAFE(?:BIN|VAR|USERVAR|USERCONF)?\b|\bsafekit\b")
 _TEMPLATE_PROGRAMS = frozenset(
     [

@@ -21,7 +21,7 @@ DPKG_DIR = Path("/var/lib/dpkg")
 MAX_SHARING_SOURCES = 3
 """A directory to which more source packages than this contribute belongs to none of them."""
 _FIELD = re.compile(r"^([\w-]+):[ \t]*(.*(?:\n[ \t].*)*)", re.MULTILINE)
-_RELATION = re.compile(r"([^\s(:]+)(?::\w+)?\s*(?:\(\s*([<=>]+)\s*([^\s)]+)\s*\))?")
+_RELATION = re.compile(r"([^\s(:]+)(?::\w+)?\s*(?:\(\s*([<=>]++)\s*([^\s()]+)\s*\))?")
 _UNIT_FILE = re.compile(r"(?:/usr)?/lib/systemd/system/([^/]+\.(?:service|socket|timer|path))|/etc/init\.d/([^/]+)")
 _RPM_FORMAT = (
     r"%{NAME}\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\t%{ARCH}\t%{SOURCERPM}\t%{INSTALLTIME}\t%{SIZE}\n"

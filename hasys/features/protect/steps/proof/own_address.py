@@ -9,11 +9,14 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+from hasys.util.files import read_or_empty
+
 MAX_ENTRIES = 5000
 """The number of names that are read below one path. The search is breadth-first, because settings lie near the top."""
 MAX_FILE_BYTES = 256 * 1024
 _CONFIG_NAME = re.compile(
-    r"\.(cnf|conf|cfg|ini|properties|ya?ml|toml|env)$|(config|settings|local|context)[^/]*\.(php|py|rb|xml|json|js)$",
+    r"\.(cnf|conf|cfg|ini|properties|ya?ml|toml|env)$|"
+    r"(config|settings|local|context)[^/]{0,255}\.(php|py|rb|xml|json|js)$",
     re.IGNORECASE,
 )
 _OTHER_DIRECTORY = re.compile(r"\..*|node_modules|vendor|site-packages|logs?|cache")
@@ -29,12 +32,11 @@ def find_address_mentions(paths: Iterable[str], addresses: Collection[str]) -> d
     pattern = re.compile(rf"(?<![\w.])({'|'.join(map(re.escape, addresses))})(?!\.?\w)")
     for path in paths if addresses else ():
         for file in _list_config_files(Path(path)):
-            with suppress(OSError):
-                content = file.read_bytes() if file.stat().st_size <= MAX_FILE_BYTES else b""
-                lines = [] if b"\0" in content else content.decode(errors="replace").split("\n")
-                for number, line in enumerate(lines, 1):
-                    if (match := pattern.search(line)) and not _HARMLESS_LINE.match(line):
-                        found.setdefault(match[1], []).append(f"{file}:{number}")
+            content = read_or_empty(file, MAX_FILE_BYTES)
+            lines = [] if b"\0" in content else content.decode(errors="replace").split("\n")
+            for number, line in enumerate(lines, 1):
+                if (match := pattern.search(line)) and not _HARMLESS_LINE.match(line):
+                    found.setdefault(match[1], []).append(f"{file}:{number}")
     return found
 
 

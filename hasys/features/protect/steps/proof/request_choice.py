@@ -23,11 +23,11 @@ SEARCH_SECONDS = 60.0
 MAX_CANDIDATES = 200
 MAX_REDIRECTS = 5
 _UNAUTHORIZED = 401
-_TITLE = re.compile(r"<title[^>]*>([^<]*)", re.IGNORECASE)
+_TITLE = re.compile(r"<title[^<>]*>([^<]*)", re.IGNORECASE)
 _JSON_KEY = re.compile(r'\s*\{\s*("\w+")')
 _JSON_VERDICT = re.compile(r'(?i)"(?:status|state|health|healthy|ok|success|database|db)"\s*:\s*(?:"[a-z]+"|true)')
 _WORDS = re.compile(r"[^\W\d]+(?: [^\W\d]+)*")
-_TOKEN = re.compile(r"\w*\d\w{15,}")
+_TOKEN = re.compile(r"\d\w{15}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,7 +199,7 @@ def find_marker(bodies: Sequence[bytes]) -> str:
         title = _TITLE.search(text)
         visible = title[1] if title else re.sub(r"<[^>]*>?", "\n", text[:4096])
         host = re.escape(socket.gethostname().partition(".")[0])
-        choices = _WORDS.findall(re.sub(rf"(?i)&#?\w+;|\b{host}\b[\w.-]*|\w*\d\w*", "\n", visible))
+        choices = _WORDS.findall(re.sub(rf"(?i)&#?\w+;|\b{host}\b[\w.-]*|\b\w*\d\w*", "\n", visible))
         choices = sorted(choices, key=len, reverse=True) if title else choices
     return next((c[:60] for c in choices if len(c) > 1 and all(c.encode() in body for body in bodies)), "")
 

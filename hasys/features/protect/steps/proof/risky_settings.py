@@ -30,7 +30,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.unit_status import UnitStatus
 from hasys.node.address import list_local_addresses
 from hasys.util import commands
-from hasys.util.files import read_or_empty
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 from hasys.v1 import objects_pb2 as pb
 
 QUERY_TIMEOUT_SECONDS = 15.0
@@ -193,9 +193,9 @@ def _read_appendfsync(facts: ProcessFacts) -> str:
 def check_tomcat(unit: str, base: Path) -> Iterator[Risk]:
     """Warn unless some context saves its sessions after each request, or leaves them to another product."""
     patterns = ("conf/*.xml", "conf/Catalina/*/*.xml", "webapps/*/META-INF/context.xml")
-    text = b"".join(read_or_empty(file) for pattern in patterns for file in base.glob(pattern))
-    text = re.sub(rb"(?s)<!--.*?-->", b"", text)
-    if not re.search(rb'PersistentValve|<Manager\s[^>]*className="(?!org\.apache\.)', text) and not any(
+    text = b"".join(read_or_empty(file, MAX_TEXT_BYTES) for pattern in patterns for file in base.glob(pattern))
+    text = re.sub(rb"(?s)<!--.*?(-->|\Z)", b"", text)
+    if not re.search(rb'PersistentValve|<Manager\s[^<>]*className="(?!org\.apache\.)', text) and not any(
         base.glob("webapps/*/WEB-INF/lib/spring-session-*")
     ):
         yield Risk(

@@ -9,6 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.util.files import read_regular
+
 MAX_FILES = 1000
 _MAIN_FILES = {
     "nginx": ("/etc/nginx", "nginx.conf"),
@@ -23,9 +25,9 @@ WEB_SERVERS = frozenset(_MAIN_FILES)
 
 _START = r"(?:^|[;{}])[ \t]*"
 _FLAGS = re.IGNORECASE | re.MULTILINE
-_INCLUDE = re.compile(rf"""{_START}(?:include|IncludeOptional|import)\s+["']?([^\s;"']+)""", _FLAGS)
-_NAMES = re.compile(rf"{_START}(?:server_name|ServerName|ServerAlias)\s+([^;\n]+)|^(\S+\.\S+)\s*\{{", _FLAGS)
-_ROOT = re.compile(rf"""{_START}(?:root|DocumentRoot|server.document-root\s*=)\s+["']?(/[^\s;"']*)""", _FLAGS)
+_INCLUDE = re.compile(rf"""{_START}(?:include|IncludeOptional|import)\s+["']?([^\s;"'\0]+)""", _FLAGS)
+_NAMES = re.compile(rf"{_START}(?:server_name|ServerName|ServerAlias)\s+([^;\n]+)|^((?>\S+?\.)\S+)\s*\{{", _FLAGS)
+_ROOT = re.compile(rf"""{_START}(?:root|DocumentRoot|server.document-root\s*=)\s+["']?(/[^\s;"'\0]*)""", _FLAGS)
 _PREFIX = re.compile(
     rf"""{_START}(?:\w*Alias|ProxyPass|\w+BaseURI|JkMount|<Location|location(?:\s+\^~)?|alias.url\s*\+?=\s*\()"""
     r"""\s*["']?(/[\w./-]*)""",
@@ -64,8 +66,9 @@ def read_configuration(directory: str, main_file: str) -> str:
     files, texts = [Path(directory, main_file)], []
     for file in files:
         with suppress(OSError):
-            texts.append(text := re.sub(r"(?m)(?:^|\s)#.*", "", file.read_text(errors="replace")))
-            for pattern in (Path(directory, name) for name in _INCLUDE.findall(text)):
+            text = read_regular(file).decode(errors="replace").replace("\r\n", "\n")
+            texts.append(text := re.sub(r"(?m)(?:^|\s)#.*", "", text))
+            for pattern in (Path(directory, name) for name in dict.fromkeys(_INCLUDE.findall(text))):
                 found = map(Path, sorted(glob.glob(str(pattern / "*" if pattern.is_dir() else pattern))))
                 files += [path for path in found if path not in files and path.is_file()][: MAX_FILES - len(files)]
     return "\n".join(texts)
@@ -76,8 +79,9 @@ def parse_web_sites(text: str, tomcats: Iterable[Path] = ()) -> WebSites:
     names = (re.sub(r"^\w+://|^\.|:\d+$", "", word.strip("\"',")) for word in words)
     paths = [*_PREFIX.findall(text), *(path for base in tomcats for path in _tomcat_paths(base))]
     for root in map(Path, dict.fromkeys(_ROOT.findall(text))):
-        paths += sorted(f"/{file.parent.name}/" for file in root.glob("*/index.php"))
-        paths += ["/index.php"] * (root / "index.php").exists()  # The package's index.html may hide it.
+        with suppress(OSError):
+            paths += sorted(f"/{file.parent.name}/" for file in root.glob("*/index.php"))
+            paths += ["/index.php"] * (root / "index.php").exists()  # The package's index.html may hide it.
     pages = (path if "." in path.rpartition("/")[2] else f"{path.rstrip('/')}/" for path in paths)
     return WebSites(
         tuple(dict.fromkeys(name.lower() for name in names if _HOST_NAME.fullmatch(name))),

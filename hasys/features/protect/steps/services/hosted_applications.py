@@ -23,8 +23,8 @@ MAX_UNPACKAGED_PATHS = 50
 
 _PARENTS = ("/usr/share/webapps", "/usr/share", "/var/lib", "/etc")
 _SERVING_SETTING = re.compile(
-    r"(^|[\s{;<])(root|\w*alias\w*|alias\.url|(server\.)?document-?root|directory|include\w*|passenger_?app_?root"
-    r"|docbase|script_filename|chdir|wsgi-file)[\s=]",
+    r"(^|[\s{;<])(root|(?>\w*?alias)\w*|alias\.url|(server\.)?document-?root|directory|include\w*"
+    r"|passenger_?app_?root|docbase|script_filename|chdir|wsgi-file)[\s=]",
     re.IGNORECASE,
 )
 _PLATFORM = re.compile(

@@ -47,7 +47,7 @@ from hasys.node.programs import show_unit
 from hasys.resources.config_file.managed_file import MAX_FILE_BYTES
 from hasys.resources.postgresql.distribution_unit import list_server_units
 from hasys.util import systemd
-from hasys.util.files import read_or_empty
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 
 MAX_SCANNED_FILES = 20_000
 """The number of files in each directory whose owners are examined."""
@@ -59,9 +59,10 @@ CONNECT_TIMEOUT_SECONDS = 2.0
 
 _NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph", "gfs2", "ocfs2", "lustre", "fuse.glusterfs", "fuse.sshfs")
 _SECRET = re.compile(
-    r"^[^#;\n]*((pass|pwd|secret|token|key)\w*\W*[=: ]\s*\S|://[^/\s]+:[^/\s]+@)", re.IGNORECASE | re.MULTILINE
+    r"^[^#;\n]*(\b(?>\w*?(pass|pwd|secret|token|key))\w*+(?>\W*?[=: ])\s*\S|://(?>[^/\s]+?:)[^/\s]+@)",
+    re.IGNORECASE | re.MULTILINE,
 )
-_STOP_TIMEOUT_SETTING = re.compile(rb"^\s*Timeout(Stop)?Sec\s*=", re.MULTILINE)
+_STOP_TIMEOUT_SETTING = re.compile(rb"^[ \t]*Timeout(Stop)?Sec\s*=", re.MULTILINE)
 _TIME_UNITS = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 
 
@@ -353,7 +354,7 @@ def _has_excessive_stop_timeout(status: UnitStatus, packages: PackageDatabase) -
     return (
         status["Id"].startswith("postgresql")
         and parse_timeout(status["TimeoutStopUSec"]) > POSTGRESQL_STOP_SECONDS
-        and not any(_STOP_TIMEOUT_SETTING.search(read_or_empty(Path(file))) for file in files)
+        and not any(_STOP_TIMEOUT_SETTING.search(read_or_empty(Path(file), MAX_TEXT_BYTES)) for file in files)
     )
 
 
@@ -376,7 +377,8 @@ def parse_timeout(text: str) -> int:
 
 
 def _parse_seconds(text: str) -> int:
-    return sum(int(float(number) * _TIME_UNITS[unit]) for number, unit in re.findall(r"([\d.]+)(d|h|min|s)\b", text))
+    parts = re.findall(r"(?<![\d.])([\d.]+)(d|h|min|s)\b", text)
+    return sum(int(float(number) * _TIME_UNITS[unit]) for number, unit in parts)
 
 
 def _drop_unsuitable_directories(

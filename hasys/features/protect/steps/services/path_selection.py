@@ -14,6 +14,9 @@ from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path, PurePosixPath
 
+from hasys.model.shell_variables import MAX_PATH_CHARS
+from hasys.util.files import read_or_empty
+
 MAX_CONFIG_FILES = 2000
 MAX_CONFIG_BYTES = 256 << 10
 """The limits of the search for paths in the configuration."""
@@ -52,7 +55,7 @@ _INACTIVE_CONFIG = re.compile(
     r"^\.|-available$|^examples?$|\.(dpkg-\w+|ucf-\w+|rpmnew|rpmsave|bak|orig|hasys-old\d*)$|~$"
 )
 _PATH = re.compile(r"""(?:^|(?<=[\s"'=,:({\[>])|(?<=:-)|(?<=^-\w))(?:file://)?(/[\w.@+-][\w.@+/-]*)""")
-_QUOTED_PATH = re.compile(r"""["'](/[^"'\n]* [^"'\n]*)["']""")
+_QUOTED_PATH = re.compile(r"""["'](/[^"'\n ]* [^"'\n]*)["']""")
 _HOME = re.compile(r"(?<!\S)~([a-z_][\w-]*)")
 _XML_COMMENT = re.compile(r"<!--.*?(-->|\Z)", re.DOTALL)
 _COMMENT = re.compile(r"^\s*(;|//|%).*|(^|\s)#.*")
@@ -137,20 +140,17 @@ def is_within(path: str, directories: Iterable[str]) -> bool:
 
 def find_paths(text: str) -> list[str]:
     """Return the absolute paths in a command line argument or a line of configuration."""
-    return [*_PATH.findall(text), *_QUOTED_PATH.findall(text)]
+    return [path for path in (*_PATH.findall(text), *_QUOTED_PATH.findall(text)) if len(path) <= MAX_PATH_CHARS]
 
 
 def read_settings(file: Path, name: str) -> list[tuple[str, str]]:
     """Return the location, as NAME:LINE, and the text of each line of a small text file that is not a comment."""
-    with suppress(OSError):
-        if file.is_file() and file.stat().st_size <= MAX_CONFIG_BYTES:
-            content = file.read_bytes()
-            text = "" if b"\0" in content else content.decode(errors="replace")
-            if file.suffix == ".xml":
-                text = _XML_COMMENT.sub(lambda comment: "\n" * comment[0].count("\n"), text)
-            active = ((number, _COMMENT.sub("", line).strip()) for number, line in enumerate(text.splitlines(), 1))
-            return [(f"{name}:{number}", line) for number, line in active if line]
-    return []
+    content = read_or_empty(file, MAX_CONFIG_BYTES)
+    text = "" if b"\0" in content else content.decode(errors="replace")
+    if file.suffix == ".xml":
+        text = _XML_COMMENT.sub(lambda comment: "\n" * comment[0].count("\n"), text)
+    active = ((number, _COMMENT.sub("", line).strip()) for number, line in enumerate(text.splitlines(), 1))
+    return [(f"{name}:{number}", line) for number, line in active if line]
 
 
 def walk_top(directory: Path) -> Iterator[os.DirEntry[str]]:

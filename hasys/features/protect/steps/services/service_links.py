@@ -169,10 +169,11 @@ def _find_database_use(client: Service, server: Service, engine: Engine) -> str:
     if not (mentions or drivers or is_ordered):
         return ""
     hosts = _find_host_settings(client, mentions)
-    local = [location for location, line in hosts if re.search(rf"{LOCAL_HOST}|:///|@/|(''|\"\")\W*$", line)]
+    local = [location for location, line in hosts if re.search(rf"{LOCAL_HOST}|:///|@/|(''|\"\")\W{{0,255}}$", line)]
     if local:
         return _describe_setting(*pair, local[0])
-    names_other_host = any(location not in mentions or re.search(r"://|host|\(", line) for location, line in hosts)
+    mentioned = set(mentions)
+    names_other_host = any(location not in mentioned or re.search(r"://|host|\(", line) for location, line in hosts)
     if server.public_ports and names_other_host:
         return ""
     if mentions:

@@ -79,7 +79,7 @@ def examine_service(
     selection.dependencies.update(_find_runtime_rules(status, facts, selection))
     selection.simplify(skipped)
     triggers = (show_unit(name) for name in status.get_list("TriggeredBy") if name.endswith(".socket"))
-    streams = [name for item in triggers if item.is_active for name in re.findall(r"(.+) \(Stream\)", item["Listen"])]
+    streams = re.findall(r"(?m)^(.+) \(Stream\)", "\n".join(item["Listen"] for item in triggers if item.is_active))
     listeners = processes.find_listeners(facts.sockets) if pids else tuple(sorted(_parse_listeners(streams)))
     paths = tuple(name for name in streams if name.startswith("/"))
     return RunningService(status, facts, own, selection, hosted, listeners, paths)

@@ -34,12 +34,12 @@ from hasys.model.unit_status import UnitStatus
 from hasys.node.compose.containers import Container, list_containers
 from hasys.node.programs import show_unit
 from hasys.util import docker, systemd
-from hasys.util.files import read_or_empty
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 
 _GENERIC_NAMES = frozenset(
     "app bin build current dist etc home html lib local opt root run sbin src srv target tmp usr var www".split()  # noqa: SIM905
 )
-_COMPOSE_START = re.compile(r"docker[- ]compose\b.*\b(up|start)\b")
+_COMPOSE_START = re.compile(r"^(?>.*?docker[- ]compose\b).*\b(up|start)\b")
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,9 +205,9 @@ def _starts_project(line: Expansion, directory: str) -> bool:
 
 def _find_compose_units(unit: str, directory: str) -> Iterator[UnitStatus]:
     files = (*systemd.UNIT_DIR.glob("*.service"), *systemd.UNIT_DIR.glob("*.wants/*.service"))
-    names = {file.name for file in files if re.search(rb"docker|\.sh\b", read_or_empty(file))} - {unit}
+    names = {file.name for file in files if re.search(rb"docker|\.sh\b", read_or_empty(file, MAX_TEXT_BYTES))} - {unit}
     for status in map(show_unit, sorted(names)):
-        command = "\n".join(re.findall(r"argv\[\]=(.*?) ; ", status["ExecStart"]))
+        command = "\n".join(re.findall(r"(?m)argv\[\]=(.*?)(?: ; |$)", status["ExecStart"]))
         line = start_lines.StartLine("", 0, "", command, directory=status["WorkingDirectory"].lstrip("!-") or "/")
         is_used = status.is_active or status["UnitFileState"] == "enabled"
         if is_used and _starts_project(start_lines.expand(line), directory):

@@ -219,5 +219,5 @@ def _limit_settings(pid: int) -> Iterator[str]:
 
 
 def _read_limits(pid: int) -> dict[str, str]:
-    rows = re.findall(r"^Max (.+?)  +(\w+) +(\w+)", procfs.read_value(f"/proc/{pid}/limits"), re.MULTILINE)
+    rows = re.findall(r"^Max (\w+(?: \w+)*)  +(\w+) +(\w+)", procfs.read_value(f"/proc/{pid}/limits"), re.MULTILINE)
     return {name: f"{soft}:{hard}".replace("unlimited", "infinity") for name, soft, hard in rows}

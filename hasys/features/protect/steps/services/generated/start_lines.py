@@ -6,6 +6,7 @@ import itertools
 import os
 import re
 import stat
+from bisect import bisect
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from glob import glob
@@ -13,16 +14,20 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.util.files import read_or_empty, replace_file
+from hasys.model.shell_variables import MAX_PATH_CHARS
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty, replace_file
 
 FILES = (
     "/etc/rc.local", "/etc/rc.d/rc.local", "/etc/crontab", "/etc/cron.d/*", "/var/spool/cron/*",
     "/var/spool/cron/crontabs/*", "/var/spool/cron/tabs/*",
 )  # fmt: skip
 MAX_SCRIPT_BYTES = 128 << 10
+MAX_SCRIPTS, MAX_WORDS, MAX_DIRECTORIES = 20, 5000, 100
+"""The numbers of scripts that are read for one line, of words that are tried as paths, and of their bases."""
 _LOGICAL_LINE = re.compile(r"^[ \t]*(?:: )?#.*|^(?:.*\\\n)*.*", re.MULTILINE)
 _CRON_LINE = re.compile(r"\s*(@\w+|[\d*]\S*(?:\s+\S+){4})\s+(.*)")
 _REDIRECTION = re.compile(r"[\d&]?(?:>>?|<)&?\s*[^\s;&|'\")]+")
+_SHELL_OR_QUOTE = re.compile(r"""\S{0,255}\b(su|sudo|runuser|sh|bash)\s[^;&|]{0,255}?-\w{0,16}c\s+['"]|['"]""")
 _INTERPRETER = re.compile(r"(python|pypy|perl|ruby|php|node|nodejs|java|dotnet|mono|lua|busybox)[\d.]*")
 _PREPARATION = re.compile(r"\s*((cd|sleep|export|source|\.|umask|ulimit|tee|logger|true|disown)(\s.*)?|\w+=\S*\s*|)")
 _HOUSEKEEPING = re.compile(r"(\S*/)?(chmod|chown|chgrp|cp|mv|ln|rm|touch|mkdir|test|\[|pkill|killall)\s[^;&|]*")
@@ -57,9 +62,7 @@ class StartLine:
             return False
         if _is_script(self.file) and re.match(r"((cd|export|source|\.|umask|ulimit)\s[^&]*|\w+=\S*\s*);", text):
             return False  # The lines below depend on it.
-        parts = re.split(
-            r"[;&|()]+", re.sub(r"""\S*\b(su|sudo|runuser|sh|bash)\s[^;&|]*?-\w*c\s+['"]|['"]""", " ", text)
-        )
+        parts = re.split(r"[;&|()]+", _SHELL_OR_QUOTE.sub(" ", text))
         return not any(map(_KEYWORD.fullmatch, parts)) and sum(not _PREPARATION.fullmatch(p) for p in parts) == 1
 
 
@@ -73,13 +76,16 @@ def _is_script(file: str) -> bool:
 
 
 def _parse(file: str) -> Iterator[StartLine]:
-    content, directory = os.fsdecode(read_or_empty(Path(file))), "/"
+    content, directory = os.fsdecode(read_or_empty(Path(file), MAX_TEXT_BYTES)), "/"
+    starts = _list_line_starts(content)
     for match in _LOGICAL_LINE.finditer(content):
-        text, number = match[0], content.count("\n", 0, match.start()) + 1
+        text, number = match[0], bisect(starts, match.start())
         command = without_comments(text.replace("\\\n", "")).strip()
+        if "\0" in command:  # No path and no name of a user can contain it.
+            continue
         if _is_script(file):
-            if change := re.fullmatch(r"cd\s+['\"]?([^;&|'\"]+?)['\"]?\s*(\|\|.*)?", command):
-                directory = os.path.join(directory, change[1])
+            if change := re.fullmatch(r"cd\s++['\"]?([^;&|'\"]++)['\"]?\s*(\|\|.*)?", command):
+                directory = os.path.join(directory, change[1].rstrip())[:MAX_PATH_CHARS]
             elif command not in ("", ":") and not _HOUSEKEEPING.fullmatch(command):
                 yield StartLine(file, number, text, command, directory=directory)
         elif entry := _CRON_LINE.fullmatch(command):
@@ -87,6 +93,10 @@ def _parse(file: str) -> Iterator[StartLine]:
             yield StartLine(
                 file, number, text, "".join(rest), user, os.path.expanduser(f"~{user}"), entry[1] != "@reboot"
             )
+
+
+def _list_line_starts(content: str) -> list[int]:
+    return [start.start() for start in re.finditer("(?m)^", content)]
 
 
 def without_comments(text: str) -> str:
@@ -143,28 +153,27 @@ def identifying_word(argv: Sequence[str]) -> str:
 
 def expand(line: StartLine) -> Expansion:
     """Follow the line into the shell scripts that it names, and into those that they name."""
-    words, scripts, directories = _words(line.command), list[str](), {line.directory}
+    words, scripts, directories = _words(line.command), list[str](), {line.directory: None}
     user = next((b for a, b in itertools.pairwise(words) if a in ("-", "-l", "-iu")), line.user)
     if user != line.user:
-        directories = {os.path.expanduser(f"~{user}")}
+        directories = {os.path.expanduser(f"~{user}"): None}
     for _ in range(3):
-        for word in dict.fromkeys(words):
-            name = re.sub(r"^(~|\$HOME)(?=/)", os.path.expanduser(f"~{user}"), word.rpartition("=")[2])
-            for path in (
-                {os.path.realpath(os.path.join(base, name)) for base in directories} if name.strip("./") else ()
-            ):
+        for word in [word for word in dict.fromkeys(words) if len(word) <= MAX_PATH_CHARS][:MAX_WORDS]:
+            name = re.sub(r"^(~|\$HOME)(?=/)", lambda _: os.path.expanduser(f"~{user}"), word.rpartition("=")[2])
+            bases = itertools.islice(directories, MAX_DIRECTORIES if name.strip("./") else 0)
+            for path in sorted(map(os.path.realpath, {os.path.join(base, name) for base in bases})):
                 if os.path.isdir(path):
-                    directories.add(path)
+                    directories[path] = None
                 elif os.path.isfile(path) and not path.startswith(("/usr/bin", "/usr/sbin", "/usr/lib", "/proc")):
-                    directories.add(os.path.dirname(path))
-                    if path not in scripts and (text := read_script(path)):
+                    directories[os.path.dirname(path)] = None
+                    if len(scripts) < MAX_SCRIPTS and path not in scripts and (text := read_script(path)):
                         scripts.append(path)
                         words += _words(without_comments(text.replace("\\\n", "")))
     return Expansion(line, words, scripts, frozenset(map(os.path.realpath, directories)))
 
 
 def read_script(path: str) -> str:
-    content = read_or_empty(Path(path)) if os.path.getsize(path) <= MAX_SCRIPT_BYTES else b""
+    content = read_or_empty(Path(path), MAX_SCRIPT_BYTES)
     is_shell = path.endswith(".sh") or re.match(rb"#!.*\b(ba|da|k|z)?sh\b", content)
     return os.fsdecode(content) if is_shell and b"\0" not in content else ""
 
@@ -189,9 +198,10 @@ def restore(line: StartLine) -> bool:
 def _exchange(line: StartLine, old: str, new: str) -> bool:
     """Replace the occurrence nearest to the line's position, because another program may have an identical line."""
     file = Path(line.file)
-    content = os.fsdecode(read_or_empty(file))
+    content = os.fsdecode(read_or_empty(file, MAX_TEXT_BYTES))
     matches = re.finditer(f"^({re.escape(old)}|{re.escape(new)})$", content, re.MULTILINE)
-    found = sorted(matches, key=lambda match: abs(content.count("\n", 0, match.start()) + 1 - line.number))
+    starts = _list_line_starts(content)
+    found = sorted(matches, key=lambda match: abs(bisect(starts, match.start()) - line.number))
     if old != line.text:  # Lines may have moved by the time of a restore.
         found.sort(key=lambda match: match[0] != old)
     if found and found[0][0] == old:
