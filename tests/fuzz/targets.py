@@ -47,7 +47,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2, raft_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
-from tests.fuzz import external_targets, rpcs, samples, scratch
+from tests.fuzz import external_targets, rpcs, samples, scratch, text_targets
 from tests.sim.raft_disk import SimulatedDisk
 from tests.support.memory_engine import voters
 
@@ -448,5 +448,8 @@ TARGETS = {
     "import": FuzzTarget(external_targets.imported_config, external_targets.imported_seeds),
     "drbd": FuzzTarget(external_targets.drbd_status, lambda: samples.DRBD_STATUSES),
     "small": FuzzTarget(external_targets.small_decoders, external_targets.small_seeds),
+    "jobs": FuzzTarget(text_targets.scheduled_jobs, lambda: text_targets.JOBS),
+    "start-lines": FuzzTarget(text_targets.start_scripts, lambda: text_targets.JOBS),
+    "settings": FuzzTarget(text_targets.application_settings, lambda: text_targets.SETTINGS),
 }
 """The targets, keyed by the name that ``make fuzz`` accepts."""

@@ -1,0 +1,78 @@
+"""Fuzz targets for the text that users and applications write on a node. These parsers accept every input."""
+
+from __future__ import annotations
+
+import os
+
+from hasys.comparison import config_text, local_servers
+from hasys.comparison.examination import References
+from hasys.features.protect.steps.proof import own_address, request_choice, web_sites
+from hasys.features.protect.steps.services import path_selection, service_links
+from hasys.features.protect.steps.services.generated import restart_loops, start_lines
+from hasys.model.crontab import Crontab
+from hasys.model.service_protection import Listener
+from hasys.resources.postgresql import environment_file
+from hasys.resources.postgresql.configuration import syntax
+from hasys.resources.scheduled_jobs import templates
+from tests.fuzz import scratch
+from tests.support.job_server import Server
+
+JOBS = [
+    b'D="/opt"\nHOME=/srv\n*/5 * * * * root cd $D && sudo -u app ./job.sh -pX%in\n@reboot root su - app -c "job &"\n',
+    b"#!/bin/sh\nB=/opt\ncd $B\n. /etc/app.conf\ncurl http://a:b@localhost:80/cron?k=1\nsystemctl reload a@b\n",
+    b"run() { job; }\nwhile true; do run || sleep 9; if [ $? -eq 0 ]; then break; fi; sleep 2m; done # x\n",
+    b"weekly\n/var/www/*.log /var/log/[ab] {\n postrotate\n kill ${P}\n  endscript\n}\ninclude /etc/logrotate.d\n",
+    b"[Timer]\nOnCalendar=daily\n[Service]\nUser=app\nExecStart=-/opt/job.sh \\\n %n\nEnvironmentFile=-/etc/app\n",
+]
+SETTINGS = [
+    b"server {\n server_name a.example;\n location /app { proxy_pass http://127.0.0.1:3306; } # x\n}\n",
+    b"root /srv;\ninclude conf.d/*.conf;\nAlias /a /srv/a\na.example {\n",
+    b"# hasys begins\nport = 1\n# hasys ends\ndata = '/srv/a b\\101' # x\nhost all @admins 192.0.2.1/32 trust\n",
+    b'<!-- x --><title>Shop 1</title>\n<db host="localhost" port="3306" url="mysql:///run/a.sock"/>\n',
+]
+
+
+def scheduled_jobs(data: bytes) -> None:
+    """Use the input as a crontab, a script, a unit and logrotate rules, and check that a gate changes no job."""
+    text, server = os.fsdecode(data), Server(scratch.path("server"))
+    server.write("/etc/crontab", "@daily root /opt/job.sh\n")
+    server.add_timer(text, text)
+    for name in ("/etc/cron.d/job", "/opt/job.sh", "/etc/logrotate.d/job"):
+        server.write(name, text)
+    server.find()
+    templates.rotation_config("shop", text)
+    crontab = Crontab(text, "", "/home/{}".format)
+    gated = Crontab(crontab.rewrite(lambda job: job.render("shop")), "", crontab.home_of)
+    assert [(job.id, job.meaning, job.split_input()) for job in gated.jobs] == [
+        (job.id, job.meaning, job.split_input()) for job in crontab.jobs
+    ]
+
+
+def start_scripts(data: bytes) -> None:
+    """Use the input as rc.local, as a crontab and as the script that repeats a program."""
+    files = [scratch.path(name) for name in ("rc.local", "crontab")]
+    for file in files:
+        file.write_bytes(data)
+    for line in start_lines.list_lines(map(str, files)):
+        assert line.does_one_thing in (True, False)
+        start_lines.expand(line).rate(("php", "job"), "/opt")
+    restart_loops.parse_pause(os.fsdecode(data), "job")
+
+
+def application_settings(data: bytes) -> None:
+    """Use the input as a configuration file of any syntax, and as a page of the application."""
+    text, file = data.decode(errors="replace"), scratch.path("settings.xml")
+    file.write_bytes(data)
+    References.of(config_text.significant_lines(text))
+    settings = path_selection.read_settings(file, file.name)
+    database = service_links.Service("db.service", ("mysqld",), listeners=(Listener("tcp", 3306, "0.0.0.0"),))
+    service_links.find_links([service_links.Service("app.service", settings=settings), database], ("n1",))
+    own_address.find_address_mentions([str(file)], ["192.0.2.1"])
+    web_sites.parse_web_sites(web_sites.read_configuration(str(file.parent), file.name))
+    request_choice.find_marker([data])
+    environment_file.parse_variables(text)
+    for line in syntax.split_lines(text):
+        path_selection.find_paths(line)
+        list(local_servers.find_endpoints(line))
+        syntax.parse_assignment(line)
+        syntax.find_rule_includes(line)
