@@ -5,7 +5,12 @@ from __future__ import annotations
 from hasys.api.schema import fence_levels
 from hasys.api.schema.node_steps import replies
 from hasys.api.server import agent_reports
+from hasys.comparison import job_usage, machine
+from hasys.features.protect.steps.proof import web_sites
+from hasys.features.protect.steps.services import path_selection
+from hasys.features.protect.steps.services.generated import restart_loops, start_lines
 from hasys.guard import agent_restart
+from hasys.model import crontab, shell_variables
 from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
 from hasys.node import file_triggered_operation_runner
 from hasys.node.supervision import supervisor
@@ -19,6 +24,7 @@ from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
 from hasys.resources.virtual_ip.busy_connections import Activity
 from hasys.resources.volume import shared_disk
+from hasys.util import files
 
 
 def format_seconds(*seconds: float) -> str:
@@ -127,6 +133,30 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ),
         ("Maximum concurrent blocking checks per node", str(threads.MAX_THREADS)),
         ("Reporting interval of a node's live metrics", format_seconds(monitor_manager.METRICS_INTERVAL_SECONDS)),
+    ],
+    "Files of users and applications": [
+        (
+            "Configuration file, unless a row below applies; a larger file, a pipe or a device counts as unreadable",
+            format_bytes(files.MAX_TEXT_BYTES),
+        ),
+        (
+            "Beginning of a crontab, script or unit that is searched for jobs and dependencies",
+            format_bytes(machine.MAX_TEXT_BYTES),
+        ),
+        ("Beginning of a crontab's command that identifies its job", format_bytes(crontab.MAX_SHOWN_CHARS)),
+        ("Scripts that are read for one job", str(job_usage.MAX_SCRIPTS)),
+        ("Paths and commands that are followed in each of them", str(job_usage.MAX_PATHS)),
+        ("Length of a path that a file mentions", format_bytes(shell_variables.MAX_PATH_CHARS)),
+        (
+            "`hasys protect`: configuration file that is searched for paths and for other services",
+            format_bytes(path_selection.MAX_CONFIG_BYTES),
+        ),
+        ("`hasys protect`: such files of one service", f"{path_selection.MAX_CONFIG_FILES:,}"),
+        ("`hasys protect`: files of a web server that are searched for its sites", f"{web_sites.MAX_FILES:,}"),
+        ("`hasys protect`: script that starts a program without a unit", format_bytes(start_lines.MAX_SCRIPT_BYTES)),
+        ("`hasys protect`: such scripts for one line of rc.local or a crontab", str(start_lines.MAX_SCRIPTS)),
+        ("`hasys protect`: words in them that are tried as paths", f"{start_lines.MAX_WORDS:,}"),
+        ("`hasys protect`: loops, and functions, that are examined in each", str(restart_loops.MAX_BLOCKS)),
     ],
     "Commands": [
         (
