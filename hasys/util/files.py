@@ -37,7 +37,7 @@ def read_regular(path: Path, max_bytes: int | None = MAX_TEXT_BYTES) -> bytes:
     mode = path.stat().st_mode
     if not (stat.S_ISREG(mode) or stat.S_ISDIR(mode) or os.path.realpath(path) == os.devnull):
         raise OSError(errno.EINVAL, msg("files.not_regular", "not a regular file"), str(path))
-    with open(path, "rb", opener=open_without_blocking) as file:
+    with open(path, "rb", opener=_open_despite_lease) as file:
         if max_bytes is None:
             return file.read() or b""
         content = bytearray()
@@ -51,6 +51,25 @@ def read_regular(path: Path, max_bytes: int | None = MAX_TEXT_BYTES) -> bytes:
 def open_without_blocking(path: str, flags: int) -> int:
     """Open a file without waiting, in case it has just been replaced by a named pipe."""
     return os.open(path, flags | getattr(os, "O_NONBLOCK", 0))
+
+
+def _open_despite_lease(path: str, flags: int) -> int:
+    """Like :func:`open_without_blocking`, but wait until Samba or the NFS server has given up its lease on the file.
+
+    The kernel ends that wait after ``fs.lease-break-time``.
+    """
+    if sys.platform == "win32":
+        return os.open(path, flags)
+    try:
+        return open_without_blocking(path, flags)
+    except BlockingIOError:
+        handle = os.open(path, os.O_PATH)  # The holder has been notified, and could put a pipe in the file's place.
+        try:
+            if not stat.S_ISREG(os.fstat(handle).st_mode):
+                raise
+            return os.open(f"/proc/self/fd/{handle}", flags)
+        finally:
+            os.close(handle)
 
 
 def read_text(path: Path, *, may_be_pipe: bool = False) -> str:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
+import signal
 import stat
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -42,6 +44,17 @@ def test_file_above_the_limit_is_not_returned_in_part(tmp_path: Path) -> None:
     assert (read_regular(path, 3), read_or_empty(path), read_or_empty(path, 2)) == (b"abc", b"abc", b"")
     with pytest.raises(OSError, match=pattern("files.too_large")):
         read_regular(path, 2)
+
+
+def test_file_under_a_lease_is_read_once_its_holder_gives_way(tmp_path: Path) -> None:
+    (path := tmp_path / "file").write_bytes(b"abc")
+    with path.open("r+b") as holder:
+        previous = signal.signal(signal.SIGIO, lambda *_: fcntl.fcntl(holder, fcntl.F_SETLEASE, fcntl.F_UNLCK))
+        try:
+            fcntl.fcntl(holder, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+            assert read_or_empty(path) == b"abc"
+        finally:
+            signal.signal(signal.SIGIO, previous)
 
 
 def test_replace_file_sets_content_and_mode(tmp_path: Path) -> None:
