@@ -28,7 +28,7 @@ from hasys.resources.scheduled_jobs import templates, timers
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from hasys.resources.scheduled_jobs.kind_registration import SCHEDULED_JOBS
 from hasys.resources.scheduled_jobs.runs import Activity, Runs, name_runs
-from hasys.util.files import read_regular
+from hasys.util.files import MAX_TEXT_BYTES, read_regular
 from hasys.v1 import objects_pb2 as pb
 from tests.support.job_server import GATE, SHOP, Server, add_each_kind
 from tests.support.messages import pattern
@@ -105,6 +105,16 @@ def test_pipe_in_place_of_a_crontab_is_neither_read_nor_replaced(n1: Server) -> 
     assert not n1.files.list_jobs()
     with pytest.raises(OSError, match=pattern("files.not_regular")):
         n1.files.write("/etc/crontab", "")
+
+
+def test_program_above_the_limit_for_text_is_taken_and_given_back(n1: Server) -> None:
+    n1.write(name := "/etc/cron.daily/report", "\x7fELF")
+    os.truncate(path := n1.files.path(name), MAX_TEXT_BYTES + 1)
+    path.chmod(0o755)
+    n1.files.take([name])
+    assert [job.name for job in n1.files.list_own_jobs() if not job.line] == [name]
+    n1.files.release(None, is_holder=True)
+    assert path.stat().st_size == MAX_TEXT_BYTES + 1
 
 
 def test_packages_keep_their_housekeeping_and_their_unused_cron_files(n1: Server) -> None:
@@ -427,10 +437,10 @@ def test_crontab_that_cannot_be_read_is_not_replaced(n1: Server, n2: Server, mon
     n1.files.take(n1.find().names)
     n2.write("/etc/crontab", "@daily root own\n")
 
-    def fail(path: Path) -> bytes:
+    def fail(path: Path, max_bytes: int | None) -> bytes:
         if path == n2.root / "etc/crontab":
             raise OSError("bad sector")
-        return read_regular(path)
+        return read_regular(path, max_bytes)
 
     monkeypatch.setattr("hasys.resources.scheduled_jobs.job_files.read_regular", fail)
     with pytest.raises(OSError, match="bad sector"):
