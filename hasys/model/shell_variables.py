@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 MAX_PATH_CHARS = 4096
 """Linux opens no longer path."""
-_REFERENCE = re.compile(r"\$\{(\w+)\}|\$(\w+)")
+_REFERENCE = re.compile(r"\$\{(\w+)(?::?\?[^${}\n]*)?\}|\$(\w+)")
+"""``${NAME:?message}`` only adds a check that the variable is set."""
 
 
 def substitute(text: str, look_up: Callable[[str], str | None]) -> str:

@@ -117,6 +117,12 @@ def test_program_above_the_limit_for_text_is_taken_and_given_back(n1: Server) ->
     assert path.stat().st_size == MAX_TEXT_BYTES + 1
 
 
+@pytest.mark.parametrize("reference", ["$SITE", "${SITE}", "${SITE:?}", "${SITE?not set}"])
+def test_job_is_taken_for_the_value_of_a_variable(n1: Server, reference: str) -> None:
+    n1.write("/etc/crontab", f'SITE="/var/www"\n0 1 * * * root rm -r {reference}/cache\n')
+    assert len(n1.find().taken) == 1
+
+
 def test_packages_keep_their_housekeeping_and_their_unused_cron_files(n1: Server) -> None:
     files = {
         "/etc/cron.d/poller": "* * * * * root poll\n",
