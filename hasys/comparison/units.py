@@ -69,7 +69,7 @@ def _load(machine: Machine, name: str) -> Unit:
 
 def _apply_settings(settings: dict[str, list[str]], text: str) -> None:
     section = ""
-    lines = (line.strip() for line in text.splitlines())
+    lines = (line.strip() for line in text.replace("\0", "\n").splitlines())  # As systemd does.
     for line in "\n".join(line for line in lines if not line.startswith(("#", ";"))).replace("\\\n", " ").splitlines():
         name, has_value, value = (part.strip() for part in line.partition("="))
         if line.startswith("["):
