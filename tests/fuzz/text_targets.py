@@ -34,6 +34,7 @@ SETTINGS = [
 
 def scheduled_jobs(data: bytes) -> None:
     """Use the input as a crontab, a script, a unit and logrotate rules, and check that a gate changes no job."""
+    scratch.path("server/var/lib/dpkg/status").unlink(missing_ok=True)  # Each new server appends to it.
     text, server = os.fsdecode(data), Server(scratch.path("server"))
     server.write("/etc/crontab", "@daily root /opt/job.sh\n")
     server.add_timer(text, text)
