@@ -46,10 +46,10 @@ class Context:
 def load_context(path: Path | str) -> Context:
     """Read a client.yaml. Raise ``ConfigRefused`` with the file, the field and the fix if it is invalid."""
     path = Path(path).expanduser()
-    if path.is_dir():
+    if is_directory := path.is_dir():
         path = path / "client.yaml"
     try:
-        raw = read_yaml(read_text(path))
+        raw = read_yaml(read_text(path, may_be_pipe=not is_directory))  # A script can pass --context <(...).
     except OSError as e:
         raise ConfigRefused(
             msg(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -28,6 +29,14 @@ def write_settings(cluster: str) -> Path:
 def test_root_on_member_uses_the_local_cluster(hasys: Run) -> None:
     file = write_settings("shop")
     assert f"{file.parent}/ca.crt" in hasys("status").stderr
+
+
+def test_context_can_come_from_a_process_substitution(hasys: Run, tmp_path: Path) -> None:
+    reader, writer = os.pipe()
+    with open(reader):
+        with open(writer, "w") as pipe:
+            pipe.write(f"servers: ['127.0.0.1:1']\ntls: {{ca: {tmp_path}/own.crt}}\n")
+        assert f"{tmp_path}/own.crt" in hasys("get", "groups", "--context", f"/dev/fd/{reader}").stderr
 
 
 def test_context_is_not_guessed_when_machine_has_two_clusters(hasys: Run) -> None:
