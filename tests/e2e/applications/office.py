@@ -47,6 +47,28 @@ class Office(Servers):
         result = self.type(second, re.findall(r"hasys join \S{20,}", result.output)[-1], "y")
         assert result.status == 0, result.output
 
+    def swap_machine(self, name: str, software: Software) -> None:
+        """Cut the power of a server for good, and boot a bare one with the host name n4 in its place."""
+        self[name].power_off()
+        self.add("n4", bare(self.images, software))
+        self.machines[name] = self.machines.pop("n4")
+        wait_booted(self[name])
+
+    def replace_member(self, name: str, survivor: str, timeout: str = "90s") -> None:
+        """Let the machine of :meth:`swap_machine` join the cluster as ``name``."""
+        self.wait_success(survivor, f"hasys status | grep 'hasys node replace {name} {name}'")
+        command = f"hasys member replace {name} {name} --address {ADDRESSES['n4']} --yes"
+        instructions = self.sh(survivor, f"{command} --timeout 1s", check=False).output
+        self.sh(name, re.findall(r"hasys join \S{20,}", instructions)[-1], "y")
+        self.wait_success(survivor, f"hasys status -o wide | grep '{name} .*Drained'")
+        self.sh(survivor, "hasys status")
+        result = self.sh(survivor, f"{command} --timeout {timeout}", check=False)
+        assert result.status == 0, f"{survivor}# {command}\n{self.read_job_logs(name)}"
+
+    def read_job_logs(self, name: str) -> str:
+        """Return the end of the output of the programs that have prepared a server, such as apt."""
+        return self[name].run(f"tail -n 40 /etc/hasys/office/{name}/data/jobs/*/output", check=False).output
+
 
 @contextmanager
 def open_office(

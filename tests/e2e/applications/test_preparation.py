@@ -1,11 +1,9 @@
 """A Standby that has only hasys gets everything else from the Active."""
 
-import re
-
 import pytest
 
-from tests.e2e.applications.images import Software, bare, wait_booted
-from tests.e2e.applications.office import VIP, Office, open_office
+from tests.e2e.applications.images import Software
+from tests.e2e.applications.office import VIP, open_office
 from tests.e2e.applications.shop import SHOP, STATIC_SITE
 from tests.e2e.manual.servers import ADDRESSES
 from tests.support.messages import has_message
@@ -13,7 +11,6 @@ from tests.support.messages import has_message
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 SECRET = "only-for-the-two-servers"
-_LOGS = "tail -n 40 /etc/hasys/office/n2/data/jobs/*/output"
 _ADDITIONS = f"""set -e
 useradd -m -s /bin/bash -u 1500 deploy; echo deploy:example | chpasswd
 echo Hello >/var/www/html/index.html; chown deploy: /var/www/html/index.html
@@ -44,20 +41,6 @@ any(time.sleep(1) or glob.glob("/run/hasys/*/jobs/*.progress") for _ in range(60
 """
 
 
-def replace_n2(office: Office, software: Software) -> None:
-    office["n2"].power_off()
-    office.add("n4", bare(office.images, software))
-    office.machines["n2"] = office.machines.pop("n4")
-    wait_booted(office["n2"])
-    office.wait_success("n1", "hasys status | grep 'hasys node replace n2 n2'")
-    command = f"hasys member replace n2 n2 --address {ADDRESSES['n4']} --yes"
-    instructions = office.sh("n1", f"{command} --timeout 1s", check=False).output
-    office.sh("n2", re.findall(r"hasys join \S{20,}", instructions)[-1], "y")
-    office.wait_success("n1", "hasys status -o wide | grep 'n2 .*Drained'")
-    office.sh("n1", "hasys status")
-    assert office.sh("n1", f"{command} --timeout 90s", check=False).status == 0, office["n2"].run(_LOGS).output
-
-
 def test_module_is_protected_and_repaired_in_a_closed_network(images):
     with open_office(images, STATIC_SITE) as office:
         first, second = office["n1"], office["n2"]
@@ -69,7 +52,7 @@ def test_module_is_protected_and_repaired_in_a_closed_network(images):
             assert has_message(transcript, f"preparation.{code}")
         office.wait_page(f"http://{ADDRESSES['n1']}/", "Hello")
         result = office.sh("n1", protect, "y", check=False)
-        assert result.status == 0, second.run(_LOGS).output
+        assert result.status == 0, office.read_job_logs("n2")
         office.wait_redundant("web")
         account = "getent passwd deploy; getent shadow deploy | cut -d: -f2; stat -c %U%a /home/deploy /etc/site.env"
         assert second.run(account).output == first.run(account).output
@@ -92,7 +75,8 @@ def test_new_machine_gets_the_software(images):
     with open_office(images, SHOP, second=Software(SHOP.packages)) as office:
         office.sh("n1", f"hasys protect --group shop --address {VIP} --proof none --yes")
         office.wait_page(f"http://{VIP}/?add=1", "orders=1")
-        replace_n2(office, SHOP)
+        office.swap_machine("n2", SHOP)
+        office.replace_member("n2", "n1")
         office.wait_redundant("shop")
         office.sh("n1", "hasys switchover shop --to n2 --yes")
         office.wait_page(f"http://{VIP}/", "host=n4 orders=1 uploads=1")
@@ -105,7 +89,7 @@ def test_later_plugin_is_installed_although_its_settings_are_a_read_only_replica
         office.sh("n1", f"hasys protect nginx mariadb --group shop --address {VIP} --proof none --yes")
         office["n1"].run("DEBIAN_FRONTEND=noninteractive apt-get -y install php-mysql")
         office.wait_success("n1", "hasys diff shop | grep 'Breaking.*mysql'")
-        assert office.sh("n1", "hasys diff shop --fix --yes", check=False).status == 0, office["n2"].run(_LOGS).output
+        assert office.sh("n1", "hasys diff shop --fix --yes", check=False).status == 0, office.read_job_logs("n2")
         office["n2"].run("! dpkg --audit | grep . && ! touch /etc/php/file")
         office.wait_redundant("shop")
         office.sh("n1", "hasys switchover shop --to n2 --yes")
