@@ -42,11 +42,11 @@ class Disaster:
     def __init__(self, office: Office, software: Software, share: str) -> None:
         self.office, self._software, self._share = office, software, share
         for name in OLD_NODES:
-            self._connect(name)
+            self.connect(name)
             # apt-get keeps what it downloads, but not what it reads from a local mirror. Some must be rebuilt.
             office[name].run("ln -s /srv/mirror/[!nw]*.deb /var/cache/apt/archives/")
 
-    def _connect(self, name: str) -> None:
+    def connect(self, name: str) -> None:
         self.office[name].run(f"echo '{PASSPHRASE}' | install -m 600 /dev/stdin {PASSPHRASE_FILE}; mkdir /mnt/backup")
         self.mount_share(name)
 
@@ -82,7 +82,7 @@ class Disaster:
             machine.run("for user in one two three four; do adduser -q --system --group $user; done")
             for package in withdrawn:
                 machine.run(f"rm /srv/mirror/{package}_*.deb")
-            self._connect(name)
+            self.connect(name)
         self.office.pair(*NEW_NODES, cluster="annex")
 
 
@@ -91,13 +91,15 @@ def count_questions(transcript: str) -> int:
 
 
 @contextmanager
-def open_disaster(images: Images, software: Software, directory: Path) -> Iterator[Disaster]:
+def open_disaster(
+    images: Images, software: Software, directory: Path, *, is_second_bare: bool = False
+) -> Iterator[Disaster]:
     """Yield an office whose servers run ``software``. A loop device in ``directory`` stands in for the NFS share."""
     image = directory / "share.img"
     subprocess.run(["mkfs.ext4", "-q", str(image), "4G"], check=True, capture_output=True)
     device = subprocess.check_output(["losetup", "--find", "--show", str(image)], text=True).strip()
     try:
-        with open_office(images, software, second=software) as office:
+        with open_office(images, software, second=None if is_second_bare else software) as office:
             yield Disaster(office, software, device)
     finally:
         subprocess.run(["losetup", "--detach", device], check=True)

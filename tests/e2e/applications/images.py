@@ -36,6 +36,10 @@ class Software:
     wheels: Sequence[str] = ()
     """The requirements that ``pip install`` can satisfy on the first server."""
     recommends: bool = False
+    mirrored: Sequence[str] = ()
+    """Further Debian packages that are in the mirror, but not installed."""
+    npm_packages: Sequence[str] = ()
+    """What ``npm install --global`` has installed on the first server."""
 
     @property
     def apt_options(self) -> list[str]:
@@ -44,7 +48,7 @@ class Software:
 
 def bare(images: Images, software: Software) -> str:
     """Return a server that has only hasys, and whose package mirror has the software."""
-    lower = images.installed()
+    lower, packages = images.installed(), [*software.packages, *software.mirrored]
 
     def download(files: Path) -> None:
         mirror = Path(f"{files}{_MIRROR}")
@@ -52,14 +56,14 @@ def bare(images: Images, software: Software) -> str:
         subprocess.run(
             ["apt-get", *software.apt_options, "--download-only", "-o", "Debug::NoLocking=1",
              "-o", f"Dir::State::status={lower.split(':')[0]}/var/lib/dpkg/status", "-o", "Dir::Cache::pkgcache=",
-             "-o", f"Dir::Cache::archives={mirror}", "install", *" ".join(software.packages).split()],
+             "-o", f"Dir::Cache::archives={mirror}", "install", *" ".join(packages).split()],
             check=True, stdin=subprocess.DEVNULL,
         )  # fmt: skip
         index = subprocess.run(["dpkg-scanpackages", "."], cwd=mirror, check=True, capture_output=True).stdout
         (mirror / "Packages").write_bytes(index)
 
     source = f"echo 'deb [trusted=yes] file:{_MIRROR} ./' >>/etc/apt/sources.list; apt-get -qq update"
-    return _add_layer(_cached(lower, (software.packages, software.recommends), download), source)
+    return _add_layer(_cached(lower, (packages, software.recommends), download), source)
 
 
 def installed(images: Images, software: Software) -> str:
@@ -72,6 +76,9 @@ def installed(images: Images, software: Software) -> str:
     if software.wheels:
         pip = [sys.executable, "-m", "pip", "wheel", "-q", *software.wheels, "--wheel-dir"]
         layers = _cached(layers, software.wheels, lambda files: subprocess.run([*pip, f"{files}{_WHEELS}"], check=True))
+    if names := software.npm_packages:
+        npm = ["npm", "install", "--global", "--silent", "--ignore-scripts", *names, "--prefix"]
+        layers = _cached(layers, names, lambda files: subprocess.run([*npm, f"{files}/usr/local"], check=True))
     if not software.setup:
         return layers
     return _run_booted(layers, f"export PIP_NO_INDEX=1 PIP_FIND_LINKS={_WHEELS}\n{software.setup}")
