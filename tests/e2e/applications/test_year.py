@@ -48,8 +48,8 @@ SERVICES = {
     "ejabberd": EJABBERD, "compose": COMPOSE,
 }  # fmt: skip
 GROUP, WORKSTATION = "app", "n3"
-WARNING_OF_LOSS = re.compile(r"in\s+memory|can\s+lose\s+acknowledged")
-"""Several messages can give this warning."""
+WARNING_OF_LOSS = re.compile(r"only\s+in\s+memory|can\s+lose\s+acknowledged")
+"""Several messages can give this warning. The one about sessions in memory does not count."""
 Step = Callable[[], str | None]
 """It may return a remark."""
 
@@ -79,7 +79,9 @@ class Year:
     def protect(self) -> None:
         self.records.address = VIP
         command = f"hasys protect {self.service.name} --group {GROUP} --address {VIP}"
-        self._plan = re.split(r"(?i)\[y/n\]", self.office.sh("n1", command, "y").output)[0]
+        result = self.office.sh("n1", command, "y", check=False)
+        self._plan = re.split(r"(?i)\[y/n\]", result.output)[0]  # The year may go on although the command fails.
+        assert result.status == 0, f"n1# {command}"
         self._use("protected")
         self._wait_redundant()
 
