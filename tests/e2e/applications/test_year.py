@@ -38,6 +38,7 @@ from tests.e2e.applications.year.verdaccio import VERDACCIO
 from tests.e2e.applications.year.victoria_metrics import VICTORIA_METRICS
 from tests.e2e.manual.images import Images
 from tests.e2e.manual.servers import ADDRESSES
+from tests.e2e.manual.terminal import TIMED_OUT
 from tests.support.messages import has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -118,13 +119,23 @@ class Year:
     def early_move(self) -> str:
         """Ask for a move, and accept the default at any question. hasys may refuse, or upgrade the Standby first."""
         before = self._find_active()
-        self.office.sh(before, f"hasys switchover {GROUP} --timeout 10m", check=False)
+        if self._is_upgraded(_other(before)):  # There is no reason to refuse.
+            self._move(_other(before), "moved")
+            self._assert_upgraded()
+            return "moved"
+        epoch = self._read_group()["epoch"]
+        status = self.office.sh(before, f"hasys switchover {GROUP} --timeout 10m", check=False).status
         self._use("moved")
         if not self._is_upgraded(after := self._find_active()):
             claims = self.find_claims()
             self.office.sh(before, f"hasys switchover {GROUP} --to {before} --yes --timeout 10m", check=False)
             raise AssertionError(f"{after} runs the old version on migrated data{claims}")
-        return "not moved" if after == before else "moved"
+        if after != before:
+            assert status == 0, f"the switchover moved the group, but its exit status is {status}"
+            return "moved"
+        assert status not in (0, TIMED_OUT), f"the switchover neither moved nor refused: exit status {status}"
+        assert self._read_group()["epoch"] == epoch, "the group was moved, and has returned"
+        return "refused"
 
     def standby_upgrade(self) -> None:
         """A second run of the migration would show as an unexpected record."""
@@ -209,6 +220,7 @@ class Year:
         self._wait_redundant()
         self.office.sh(node, f"hasys switchover {GROUP} --to {node} --timeout 10m")
         self._use(key)
+        assert self._find_active() == node, f"the group has not stayed on {node}"
 
     def _install(self, command: str, *nodes: str) -> None:
         """Run an upgrade on the first of the nodes that it changes.
