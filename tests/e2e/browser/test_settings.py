@@ -73,6 +73,19 @@ def test_dependency_editor_rejects_a_cycle_and_removes_an_edge_without_restart(p
     assert cluster.wait_running("report") == "n2"
 
 
+def test_directory_that_a_node_cannot_replicate_is_not_added(page: Page, cluster: Cluster) -> None:
+    cluster.machine("n1").run("touch", "/srv/refused")
+    visit(page, "/clusters/demo/groups/report/flow")
+    page.get_by_role("button", name="Add").click()
+    page.get_by_role("menuitem", name="Replicated directory").click()
+    page.get_by_role("dialog").get_by_role("textbox", name=re.compile("^(Path|Directory)")).fill("/srv/refused")
+    page.get_by_role("button", name="Done").click()
+    page.get_by_role("button", name="Review and save").click()
+    page.get_by_role("button", name="Save", exact=True).click()
+    assert english("directory_replica.is_a_file", path="/srv/refused") in finish_task(page, "en", state="Failed")
+    assert "/srv/refused" not in cluster.hasys("get", "directories", "-o", "yaml")
+
+
 @proves("F12")
 def test_editor_saves_cluster_settings_with_one_approval(page: Page, cluster: Cluster, set_ceiling: SetCeiling) -> None:
     set_ceiling("editor")

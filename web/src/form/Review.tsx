@@ -64,6 +64,10 @@ async function isAllowed(draft: Draft, objects: Object$[]): Promise<boolean> {
   }
 }
 
+/** Only `hasys apply` asks the nodes whether they can replicate a directory that an existing group gains. */
+const addsDirectory = ({ isNew, changes }: Draft) =>
+  !isNew && changes.some(({ before, after }) => !before && after?.kind === 'ReplicatedDirectory')
+
 interface ReviewProps {
   draft: Draft
   /** The node that currently runs the group, or empty if the group is not running. */
@@ -100,7 +104,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
   })
   const saveMutation = useMutation({
     mutationFn: async ({ objects, yaml, needsApproval }: ValidationResult): Promise<boolean> => {
-      if (!needsApproval) return Boolean(await saveDraft(draft, objects))
+      if (!needsApproval && !addsDirectory(draft)) return Boolean(await saveDraft(draft, objects))
       const spec = await buildSaveTask(draft, yaml, !ignoresPrograms)
       const name = draft.items.find(({ kind }) => kind === 'Group' || kind === 'Cluster')?.metadata.name
       validation.reset() // The task has its own dialog.
