@@ -74,16 +74,16 @@ def test_dependency_editor_rejects_a_cycle_and_removes_an_edge_without_restart(p
 
 
 def test_directory_that_a_node_cannot_replicate_is_not_added(page: Page, cluster: Cluster) -> None:
-    cluster.machine("n1").run("touch", "/srv/refused")
+    (file := cluster.machine("n1").disk / "refused").touch()
     visit(page, "/clusters/demo/groups/report/flow")
     page.get_by_role("button", name="Add").click()
     page.get_by_role("menuitem", name="Replicated directory").click()
-    page.get_by_role("dialog").get_by_role("textbox", name=re.compile("^(Path|Directory)")).fill("/srv/refused")
+    page.get_by_role("dialog").get_by_role("textbox", name=re.compile("^(Path|Directory)")).fill(str(file))
     page.get_by_role("button", name="Done").click()
     page.get_by_role("button", name="Review and save").click()
     page.get_by_role("button", name="Save", exact=True).click()
-    assert english("directory_replica.is_a_file", path="/srv/refused") in finish_task(page, "en", state="Failed")
-    assert "/srv/refused" not in cluster.hasys("get", "directories", "-o", "yaml")
+    assert english("directory_replica.is_a_file", path=str(file)) in finish_task(page, "en", state="Failed")
+    assert str(file) not in cluster.hasys("get", "directories", "-o", "yaml")
 
 
 @proves("F12")
