@@ -95,6 +95,11 @@ def fall_back_to_shared_times(data_dir: Path) -> None:
         write(data_dir, replace(record, data_times=record.shared_times))
 
 
+def _with_service(record: ServiceRecord, groups: Collection[str]) -> ServiceRecord:
+    """Return the record of a node on which the groups are serving now."""
+    return replace(record, has_served=True, data_times={**record.data_times, **dict.fromkeys(groups, now().seconds)})
+
+
 def list_started_groups(run_dir: Path) -> set[str]:
     """Return the groups that may accept writes. In a failed group, the other resources can still be serving."""
     return {*group_state_files.read(run_dir, GroupState.SERVING), *group_state_files.read(run_dir, GroupState.FAILED)}
@@ -133,7 +138,7 @@ class ServiceRecorder:
         self._keepalive_at = self._held_at = self._saved_at = self._sampled_at = -math.inf
         self._leaderless_at = clock()
         self._serving: set[str] = set()
-        self._starting: set[str] = set()
+        self._starting: Mapping[str, int] = {}
         self._current: set[str] = set()
         self._write_lock = threading.Lock()
         self._replicas: dict[str, _Replica] = {}
@@ -162,6 +167,8 @@ class ServiceRecorder:
             return ServiceClaim()
         record, held = self._record_of(generation_id, [peer]), self._held
         held = held if self._clock() - self._held_at < RECENT_SECONDS else {}
+        if started := self._find_recent_starts():
+            record, held = _with_service(record, started), {**held, **started}
         self._refresh_replicas()
         times = dict.fromkeys(self._replicas, 0) | dict(record.data_times)
         newest = max(times.values(), default=0)
@@ -205,7 +212,8 @@ class ServiceRecorder:
             self._sampled_at, run_dir = self._clock(), self._config.run_dir
             serving = held & (await asyncio.to_thread(group_state_files.read, run_dir, GroupState.SERVING)).keys()
             started = serving or held & await asyncio.to_thread(list_started_groups, run_dir)
-        self._serving, self._starting, current = serving, held - serving, serving | self._list_current_standbys()
+        self._serving, current = serving, serving | self._list_current_standbys()
+        self._starting = {name: self._held[name] for name in held - serving}
         is_settled = self._clock() - self._leaderless_at >= SETTLE_SECONDS
         replicas = {
             name: self._replicas[name] for name in current & self._replicas.keys() if is_settled and not unheard
@@ -233,13 +241,21 @@ class ServiceRecorder:
         The next store shows their dates to a competitor at once, and the next boot need not assume a start.
         """
         record, at = self._saved, self._clock()
-        serving = group_state_files.read(self._config.run_dir, GroupState.SERVING) if self._starting else {}
-        if record and (times := dict.fromkeys(self._starting & serving.keys(), now().seconds)):
-            self._write(replace(record, has_served=True, data_times={**record.data_times, **times}))
+        if record and (started := self._find_recent_starts()):
+            self._write(_with_service(record, started))
             return
         is_idle = self._keepalive is not None and not list_held_groups(self._keepalive)
         if record and record.may_serve_without and is_idle and self._held_at < at - RECENT_SECONDS < self._keepalive_at:
             self._write(replace(record, may_serve_without=()))
+
+    def _find_recent_starts(self) -> dict[str, int]:
+        """Return the epoch of each group with data that has begun to serve since the last update."""
+        rights = dict(self._starting)
+        if self._keepalive is not None and self._clock() - self._keepalive_at < RECENT_SECONDS:
+            rights |= list_held_groups(self._keepalive)
+        rights = {name: epoch for name, epoch in rights.items() if name not in self._serving and self.has_data(name)}
+        serving = group_state_files.read(self._config.run_dir, GroupState.SERVING) if rights else {}
+        return {name: epoch for name, epoch in rights.items() if name in serving}
 
     def _write(self, record: ServiceRecord) -> None:
         try:

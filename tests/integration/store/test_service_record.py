@@ -105,6 +105,17 @@ def test_group_that_starts_just_before_the_store_exits_has_a_date(config, state:
     assert bool(node.claim.data_time) == is_dated
 
 
+@pytest.mark.parametrize("last_update", ["starting", "token"])
+def test_first_greeting_after_a_start_reports_it(config: NodeConfig, last_update: str) -> None:
+    node = Node(config)
+    node.observe(last_update)
+    node.recorder.on_keepalive(KeepAlive("demo", "n1", "boot", 1, 2, None, None, (("web", 5),)))
+    assert (node.claim.data_time, node.claim.has_served) == (0, False)
+    group_state_files.write(config.run_dir, "web", GroupState.SERVING)
+    assert node.claim.data_time
+    assert (node.claim.has_served, node.claim.holds_data, node.claim.held) == (True, True, {"web": 5})
+
+
 def test_failed_group_may_have_writes_but_does_not_count_as_used(config: NodeConfig) -> None:
     node = Node(config)
     node.observe("failed")
