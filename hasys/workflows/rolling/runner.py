@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
 POLL_SECONDS = 1.0
 """The interval between two checks of the cluster's status."""
+SETTLE_SECONDS = 3.0
+"""How long an obstacle must last to refuse a run. One late heartbeat makes a group not redundant for a moment."""
 QUIET_SECONDS = 10.0
 """The time before a wait is reported, and between two reports."""
 REBOOT_PROBE_SECONDS = 30.0
@@ -64,14 +66,14 @@ class RollingRunner:
 
     async def check_cluster(self) -> None:
         """Raise ``Refused`` unless the cluster is ready for the run, without changing anything."""
-        status, level = await self._cluster.status(), cluster_level.ROUTINE_OPERATIONS
-        clusters = (await self._cluster.list("Cluster")).objects
+        clusters, level = (await self._cluster.list("Cluster")).objects, cluster_level.ROUTINE_OPERATIONS
         if any(obj.cluster.status.level < level for obj in clusters):
             raise Refused(cluster_level.upgrade_required_message(_REASON, level))
-        if obstacles := await self._find_obstacles(status):
-            raise Refused(
-                msg("rolling.unsafe", "no member can be taken out of service now: {reason}", reason=obstacles)
-            )
+        obstacles = ""
+        async for _ in Attempts(SETTLE_SECONDS, POLL_SECONDS):
+            if not (obstacles := await self._find_obstacles(await self._cluster.status())):
+                return
+        raise Refused(msg("rolling.unsafe", "no member can be taken out of service now: {reason}", reason=obstacles))
 
     async def check_members(self) -> None:
         """Raise ``Refused`` unless the caller may run commands and every member can run a job."""

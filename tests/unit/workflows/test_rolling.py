@@ -154,6 +154,18 @@ def test_next_member_waits_for_redundancy_but_not_for_differences(cluster: Membe
     assert cluster.plan.is_finished
 
 
+def test_only_an_obstacle_that_lasts_refuses_the_run(cluster: Members) -> None:
+    simulation = cluster.simulation
+    checked = RollingRunner(simulation.client, PLAN, 0.0, RollingCallbacks(print, print, print))
+    cluster.nodes.lagging.add("n2")
+    simulation.apply(manifest("ReplicatedDirectory", "data", "db", path="/srv/data"))
+    with pytest.raises(Refused, match=pattern("rolling.not_redundant", group="db")):
+        simulation.complete(checked.check_cluster())
+    cluster.nodes.lagging.clear()
+    simulation.after(1, cluster.nodes.resume)  # Only then do the agents report again.
+    simulation.complete(checked.check_cluster())
+
+
 @pytest.mark.parametrize("state", ["Lost", "Drained"])
 def test_reboot_waits_for_a_member_that_became_unavailable_during_the_command(cluster: Members, state: str) -> None:
     """The reboot would cost the quorum. A drained member may be about to reboot in a run from another machine."""
