@@ -10,6 +10,7 @@ from datetime import datetime
 
 import pytest
 
+from hasys.store import service_record
 from hasys.util import group_state_files
 from tests.support.lab.peer_replacement import SHOP_ADDRESS, Pair, running_pair, service_processes
 from tests.support.lab.router import ROUTER, Router
@@ -51,6 +52,8 @@ def read_journal(pair: Pair, node: str) -> set[int]:
 
 def abandon_recovery_on_n2(pair: Pair) -> tuple[set[int], float]:
     """Let n1 serve alone, and recover on the outdated n2. Return with both off, and n1's writes and n2's last time."""
+    data_dir = pair.cluster.folder / "n2" / "data"
+    pair.wait(lambda: (record := service_record.read(data_dir)) and record.data_times, "n2 to date its replica")
     pair.lose("n2")
     lost_at, written = time.time(), pair.shop.acknowledged()
     pair.lab.power_off("n1")
