@@ -252,7 +252,8 @@ class ServiceRecorder:
         """Return the epoch of each group with data that has begun to serve since the last update."""
         rights = dict(self._starting)
         if self._keepalive is not None and self._clock() - self._keepalive_at < RECENT_SECONDS:
-            rights |= list_held_groups(self._keepalive)
+            reported = list_held_groups(self._keepalive)
+            rights |= {name: epoch for name, epoch in reported.items() if epoch > rights.get(name, 0)}
         rights = {name: epoch for name, epoch in rights.items() if name not in self._serving and self.has_data(name)}
         serving = group_state_files.read(self._config.run_dir, GroupState.SERVING) if rights else {}
         return {name: epoch for name, epoch in rights.items() if name in serving}

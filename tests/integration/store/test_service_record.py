@@ -116,6 +116,14 @@ def test_first_greeting_after_a_start_reports_it(config: NodeConfig, last_update
     assert (node.claim.has_served, node.claim.holds_data, node.claim.held) == (True, True, {"web": 5})
 
 
+def test_late_report_of_the_guard_does_not_lower_the_epoch_of_a_start(config: NodeConfig) -> None:
+    node = Node(config)
+    node.observe("starting")
+    node.recorder.on_keepalive(KeepAlive("demo", "n1", "boot", 1, 2, None, None, (("web", 4),)))
+    group_state_files.write(config.run_dir, "web", GroupState.SERVING)
+    assert node.claim.held == {"web": 5}
+
+
 def test_failed_group_may_have_writes_but_does_not_count_as_used(config: NodeConfig) -> None:
     node = Node(config)
     node.observe("failed")
