@@ -14,7 +14,7 @@ import json
 import os
 import shutil
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -28,6 +28,7 @@ from hasys.model.value_class import value_class
 from hasys.util import commands
 from hasys.util.files import nearest_existing, replace_file, sync_directory
 
+_PATHS_PER_COPY = 200
 MAX_RESERVE_BYTES = 1 << 30
 """A copy leaves 5 % of the file system free, up to this many bytes, so that it never fills the disk of a service."""
 
@@ -113,8 +114,13 @@ class Quarantine:
         """
         present = {name: path for name, path in sources.items() if os.path.lexists(path)}
         entry = self.begin(origin, parent, sum(map(disk_usage, present.values())))
-        for name, source in present.items():
-            copy_tree(source, _unused_name(entry.location / name))
+        paths = set(present.values())
+        separate = [
+            name for name, path in present.items() if path == Path("/", name) and paths.isdisjoint(path.parents)
+        ]
+        _copy_together(separate, entry.location)
+        for name in sorted(present.keys() - separate, key=list(present).index):
+            copy_tree(present[name], _unused_name(entry.location / name))
         return self.mark_entry_complete(entry)
 
     def begin(self, origin: Origin, parent: Path, needed: int = 0) -> QuarantineEntry:
@@ -292,6 +298,25 @@ def copy_tree(source: Path, target: Path) -> None:
     sync_directory(target.parent)
 
 
+def _copy_together(names: Sequence[str], directory: Path) -> None:
+    """Copy paths that are relative to / like :func:`copy_tree`, with one flush. A program can have thousands."""
+    if not names:
+        return
+    staged = directory / ".partial"
+    _remove(staged)
+    staged.mkdir(mode=0o700)
+    # With --parents, cp of coreutils 9.1 fails on absolute paths.
+    copy = ("cp", "--archive", "--reflink=auto", "--parents", "--target-directory", staged.absolute(), "--")
+    try:
+        for start in range(0, len(names), _PATHS_PER_COPY):
+            _run(*copy, *names[start : start + _PATHS_PER_COPY], cwd="/")
+        _sync_file_system(staged)
+        for name in names:
+            (staged / name).rename(_unused_name(directory / name))
+    finally:
+        _remove(staged)
+
+
 def can_link(source: Path, target: Path) -> bool:
     """Return whether the two paths, which need not exist yet, are on the same file system."""
     return len({nearest_existing(path).stat().st_dev for path in (source, target)}) == 1
@@ -327,8 +352,8 @@ def _sync_file_system(path: Path) -> None:
     _run("sync", "--file-system", "--", path)
 
 
-def _run(*argv: str | Path) -> None:
-    result = commands.run(argv, timeout=commands.UNTIL_STALLED, check=False)
+def _run(*argv: str | Path, **options: Any) -> None:
+    result = commands.run(argv, timeout=commands.UNTIL_STALLED, check=False, **options)
     if result.status:
         raise OSError(errno.EIO, next(iter(result.stderr.splitlines()), f"{argv[0]} exited with {result.status}"))
 
