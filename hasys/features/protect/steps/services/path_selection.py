@@ -57,6 +57,8 @@ _INACTIVE_CONFIG = re.compile(
 _PATH = re.compile(r"""(?:^|(?<=[\s"'=,:({\[>])|(?<=:-)|(?<=^-\w))(?:file://)?(/[\w.@+-][\w.@+/-]*)""")
 _QUOTED_PATH = re.compile(r"""["'](/[^"'\n ]* [^"'\n]*)["']""")
 _HOME = re.compile(r"(?<!\S)~([a-z_][\w-]*)")
+_ACCOUNT = re.compile(r"[^:]++:[^:]*+:\d++:\d++:[^:]*+:(/[^:]++):")
+"""A line in the format of /etc/passwd, with the home."""
 _XML_COMMENT = re.compile(r"<!--.*?(-->|\Z)", re.DOTALL)
 _COMMENT = re.compile(r"^\s*(;|//|%).*|(^|\s)#.*")
 
@@ -296,8 +298,22 @@ class PathSelector:
             for _, line in selection.settings
             for path in (*find_paths(line), *map(self._home_of, _HOME.findall(line)))
         ]
-        for path in self._existing(mentioned):
+        for path in self._existing((*mentioned, *self._find_parents_of_homes())):
             self._consider_mentioned(path)
+
+    def _find_parents_of_homes(self) -> Iterator[str]:
+        """Yield the directories that have nothing but the homes of the service's own users.
+
+        A server may create a home only at the first login, and the users that are added later get theirs there too.
+        """
+        accounts = (_ACCOUNT.match(line) for _, line in self._selection.settings)
+        homes = {os.path.normpath(account[1].partition("/./")[0]) for account in accounts if account}
+        for parent in sorted(set(map(os.path.dirname, homes))):
+            with suppress(OSError, ValueError):
+                if homes.issuperset(
+                    f"{parent}/{name}" for name in os.listdir(self._at(parent)) if name != "lost+found"
+                ):
+                    yield parent
 
     def _walk(self, directory: str) -> Iterator[str]:
         for parent, directories, files in os.walk(self._at(directory)):
@@ -336,8 +352,9 @@ class PathSelector:
                 self._selection.excluded.update(map(self._name_of, self._at(directory).glob(pattern)))
 
     def _is_named_after_service(self, path: str) -> bool:
-        name = PurePosixPath(path).name
-        return any(re.match(rf"{re.escape(known)}\d*($|\.)", name) for known in self._evidence.names)
+        """Hyphens and underscores do not count, so that the package krb5-kdc has /etc/krb5kdc."""
+        name, *names = (re.sub("[-_]", "", text) for text in (PurePosixPath(path).name, *self._evidence.names))
+        return any(re.match(rf"{re.escape(known)}\d*($|\.)", name) for known in names)
 
     def _existing(self, paths: Iterable[str]) -> Iterator[str]:
         """Yield the real path of each existing path. For /a/b/c%d.log, which is found as /a/b/c, that is /a/b."""

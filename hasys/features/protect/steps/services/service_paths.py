@@ -12,9 +12,11 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from hasys.comparison.machine import Machine
 from hasys.features.protect.steps.services import processes
 from hasys.features.protect.steps.services.generated import offer_paths, offers
 from hasys.features.protect.steps.services.hosted_applications import find_hosted_applications, find_unpackaged_paths
+from hasys.features.protect.steps.services.login_homes import find_login_homes
 from hasys.features.protect.steps.services.packages import PackageDatabase
 from hasys.features.protect.steps.services.path_selection import (
     PathEvidence,
@@ -77,10 +79,13 @@ def examine_service(
             selection.files.add(str(file))
             selection.settings += read_settings(file, str(file))
     selection.dependencies.update(_find_runtime_rules(status, facts, selection))
-    selection.simplify(skipped)
     triggers = (show_unit(name) for name in status.get_list("TriggeredBy") if name.endswith(".socket"))
     streams = re.findall(r"(?m)^(.+) \(Stream\)", "\n".join(item["Listen"] for item in triggers if item.is_active))
     listeners = processes.find_listeners(facts.sockets) if pids else tuple(sorted(_parse_listeners(streams)))
+    for home in find_login_homes(Machine(), {_base_name(status["Id"]), *own}, listeners):
+        selection.data_directories.add(home)
+        selection.excluded.add("/home/*/.ssh" if home == "/home" else f"{home}/.ssh")
+    selection.simplify(skipped)
     paths = tuple(name for name in streams if name.startswith("/"))
     return RunningService(status, facts, own, selection, hosted, listeners, paths)
 
