@@ -7,6 +7,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from ipaddress import ip_address
 
+from hasys.comparison.named_ports import LOCAL_HOST
 from hasys.linux import cgroup, local_sockets, procfs
 from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.machine_services import is_mail_transfer_agent, serves_machine
@@ -14,13 +15,14 @@ from hasys.model.machine_services import is_mail_transfer_agent, serves_machine
 Endpoint = str | int
 """The real path of a Unix socket, or a TCP port."""
 
-LOCAL_HOST = r"(?<![\w.-])(?:localhost|127(?:\.\d+){3}|\[?::1\]?)(?![\w.-])"
 MANAGED_DATABASE = "postgresql.service"
 """Stands for a PostgreSQL server that hasys runs, which is in no unit."""
 DNS_PORT = 53
 """A resolver is no part of the applications that query it."""
 
 _LOCAL_PORT = re.compile(rf"{LOCAL_HOST}\]?(?::|['\"], *| +port[ =])(\d{{1,5}})\b")
+_DEFAULT_LDAP_SOCKET = re.compile(r"\bldapi://(?![%\w])")
+_LDAP_SOCKETS = ("/run/slapd/ldapi", "/run/ldapi")
 _PATH = re.compile(r"/[\w.@+/-]{1,4095}")
 _SOCKET_NAME = re.compile(r"^/+(var/)?run/|sock|\.s\.", re.IGNORECASE)
 
@@ -28,6 +30,8 @@ _SOCKET_NAME = re.compile(r"^/+(var/)?run/|sock|\.s\.", re.IGNORECASE)
 def find_endpoints(line: str) -> Iterator[Endpoint]:
     """Yield the local ports and the possible Unix sockets that a line of configuration names."""
     yield from map(int, _LOCAL_PORT.findall(line))
+    if _DEFAULT_LDAP_SOCKET.search(line):
+        yield from map(os.path.realpath, _LDAP_SOCKETS)
     for path in _PATH.findall(line):  # Other paths are not resolved, because their file system may hang.
         yield os.path.realpath(f"/{path.lstrip('/')}") if _SOCKET_NAME.search(path) else path
 

@@ -45,6 +45,12 @@ def print_applications(applications: Sequence[ApplicationSummary]) -> None:
             ports=", ".join(item.ports) or "-",
             units=" ".join(item.units),
         )
+        if item.module:
+            line += msg(
+                "protect.application_module",
+                "; it needs a module: run 'hasys protect --module {module}'",
+                module=item.module,
+            )
         print_message(line)
 
 

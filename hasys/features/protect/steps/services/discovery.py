@@ -7,7 +7,11 @@ from dataclasses import dataclass
 
 from hasys.features.protect.steps.services.generated.offers import offer_of
 from hasys.features.protect.steps.services.inspection import FoundUnit
-from hasys.features.protect.steps.services.module_choice import find_postgresql_directory, has_module_for_helpers
+from hasys.features.protect.steps.services.module_choice import (
+    find_postgresql_directory,
+    find_required_module,
+    has_module_for_helpers,
+)
 from hasys.features.protect.steps.services.service_graph import ServiceGraph
 from hasys.features.protect.steps.services.service_links import Link, LinkKind
 from hasys.features.protect.steps.services.service_survey import Survey, survey_services
@@ -61,6 +65,8 @@ class ApplicationSummary:
     units: tuple[str, ...]
     ports: tuple[str, ...]
     description: str
+    module: str = ""
+    """The module that protects it, if naming its unit is not enough."""
 
 
 def list_applications(
@@ -74,9 +80,11 @@ def list_applications(
         name = default_group_name(hosted.pop() if len(hosted) == 1 else units[0])
         ports = (str(listener) for service in services for listener in service.listeners if not listener.is_loopback)
         names = units[:1] if has_module_for_helpers(units[0]) else units
-        summaries.append(
-            ApplicationSummary(name, tuple(names), tuple(dict.fromkeys(ports)), services[0].status["Description"])
+        module, description = (
+            find_required_module(names[0]) if len(names) == 1 else "",
+            services[0].status["Description"],
         )
+        summaries.append(ApplicationSummary(name, tuple(names), tuple(dict.fromkeys(ports)), description, module))
     return summaries
 
 

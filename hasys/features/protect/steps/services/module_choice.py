@@ -22,9 +22,8 @@ _MODULES = {
 }
 """The modules that take the unit as a parameter and detect the rest, with the names of their units."""
 _MODULES_WITH_QUESTIONS = {
-    "samba": r"smbd?",
     "nfs": r"nfs-.*",
-    "mail": r"postfix(@-)?|dovecot",
+    "mail": r"postfix(@-)?",
     "docker": r"docker|containerd",
     "podman": r"podman",
     "kvm": r"libvirtd|virtqemud",
@@ -59,7 +58,7 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
         return (
             None if len(roots) > 1 else ModuleChoice("website", {"unit": unit, "folder": next(iter(roots), _WEB_ROOT)})
         )
-    if module := _match(_MODULES_WITH_QUESTIONS, name):
+    if module := find_required_module(unit):
         raise Refused(
             msg(
                 "protect.use_module",
@@ -69,6 +68,11 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
             )
         )
     return ModuleChoice(module, {"unit": unit}) if (module := _match(_MODULES, name)) else None
+
+
+def find_required_module(unit: str) -> str:
+    """Return the module without which a service cannot be protected alone, or ""."""
+    return _match(_MODULES_WITH_QUESTIONS, unit.removesuffix(".service"))
 
 
 def is_web_server(unit: str) -> bool:
@@ -94,7 +98,7 @@ def find_check_command(programs: Collection[str], endpoint: str) -> tuple[str, .
 
 def has_module_for_helpers(unit: str) -> bool:
     """Return whether a module, rather than an inspection, knows which other units this service needs."""
-    return _match(_MODULES_WITH_QUESTIONS, unit.removesuffix(".service")) not in ("", "mail")
+    return find_required_module(unit) not in ("", "mail")
 
 
 def find_postgresql_directory(unit: str) -> str:

@@ -8,9 +8,10 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import cached_property
 from ipaddress import ip_address
-from itertools import permutations
+from itertools import groupby, permutations
 
-from hasys.comparison.local_servers import DNS_PORT, LOCAL_HOST, Endpoint, find_endpoints
+from hasys.comparison.local_servers import DNS_PORT, Endpoint, find_endpoints
+from hasys.comparison.named_ports import LOCAL_HOST, find_named_ports
 from hasys.features.protect.steps.services.path_selection import is_within
 from hasys.model.coded_messages import msg
 from hasys.model.machine_services import is_mail_transfer_agent
@@ -101,6 +102,10 @@ class Service:
                     endpoints += map(int, ports)
             for endpoint in endpoints:
                 found.setdefault(endpoint, location)
+        for _, group in groupby(self.settings, lambda setting: _file_of(setting[0])):
+            locations, lines = zip(*group, strict=True)
+            for index, port in find_named_ports(lines):
+                found.setdefault(port, locations[index])
         return found
 
 

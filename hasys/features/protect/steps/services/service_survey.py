@@ -30,9 +30,13 @@ from hasys.util import systemd
 
 MAX_SOURCE_FILES = 200
 """The number of files in each data directory that are searched for the address of a server."""
+MAX_HIDDEN = 10
+"""The number of hidden directories at the top of a data directory that are searched too."""
 MAX_LINE_LENGTH = 1000
 
 _SOURCE_FILE = re.compile(r"\.(php|inc|py|rb|pl|cgi|jsp?|env|ya?ml|toml|ini|cfg|conf|json|xml|properties)$|/\.env\.")
+_OBJECT_START = re.compile(r'(?=\{")')
+_TOOL_DIRECTORY = re.compile(r"\.(git|svn|hg|cache|npm|nvm|local|m2|gradle|venv|ssh|hasys.*)")
 _LIKELY_SETTINGS = re.compile(r"conf|setting|database|\bdb|connect|\.env|context|application|parameters", re.IGNORECASE)
 _NO_SETTINGS = re.compile(r"sample|example|\bdist\b|composer|package(-lock)?\.json|compose\.ya?ml", re.IGNORECASE)
 
@@ -77,7 +81,7 @@ def survey_services(named: Sequence[UnitStatus] = ()) -> Survey:
             listeners=item.listeners,
             socket_paths=sorted(set(map(os.path.realpath, listening))),
             connections={peers[inode][1]: peers[inode][0] for inode in facts.sockets if inode in peers},
-            settings=[(place, line[:MAX_LINE_LENGTH]) for place, line in settings if not line.startswith(("*", "/*"))],
+            settings=[(place, part) for place, line in settings for part in split_line(line)],
             requires=_find_related(status, ("Requires", "Requisite", "BindsTo", "Wants", "PartOf"), aliases),
             after=_find_related(status, ("After",), aliases),
             targets=[name for name in wrappers[unit] if name.rpartition(".")[0] != unit.partition("@")[0]],
@@ -141,9 +145,21 @@ def _read_own_settings(service: RunningService) -> Iterator[tuple[str, str]]:
         yield service.status["FragmentPath"] or service.status["Id"], text
 
 
+def split_line(line: str) -> Iterator[str]:
+    """Yield a line of code or configuration in parts of limited length. A program may save its JSON as one line."""
+    if not line.startswith(("*", "/*")):
+        parts = _OBJECT_START.split(line) if len(line) > MAX_LINE_LENGTH else [line]
+        yield from (part[:MAX_LINE_LENGTH] for part in parts if part)
+
+
 def _read_sources(directory: str) -> list[tuple[str, str]]:
     """Return the lines of the files in which an application that lives in this directory may name its servers."""
-    names = (entry.path.removeprefix(directory) for entry in walk_top(Path(directory)) if not entry.is_symlink())
+    entries = [entry for entry in walk_top(Path(directory)) if not entry.is_symlink()]
+    # A program that runs in its user's home keeps its settings in a hidden directory, such as .node-red.
+    hidden = [entry for entry in entries if entry.name.startswith(".") and os.path.dirname(entry.path) == directory]
+    for top in [entry for entry in hidden if entry.is_dir() and not _TOOL_DIRECTORY.fullmatch(entry.name)][:MAX_HIDDEN]:
+        entries += (entry for entry in walk_top(Path(top.path)) if not entry.is_symlink())
+    names = (entry.path.removeprefix(directory) for entry in entries)
     files = [name for name in names if _SOURCE_FILE.search(name) and not _NO_SETTINGS.search(os.path.basename(name))]
     files.sort(key=lambda name: not _LIKELY_SETTINGS.search(name))
     return [

@@ -147,6 +147,8 @@ def test_timeouts_of_the_unit_are_parsed_and_bounded(text: str, seconds: int) ->
         ),
         ("nginx.service", ("/var/www/html", "/srv/www"), None),
         ("mosquitto.service", (), None),
+        ("smbd.service", ("/srv/docs",), None),
+        ("dovecot.service", (), None),
     ],
 )
 def test_module_is_chosen_only_if_it_covers_the_service(
@@ -156,8 +158,8 @@ def test_module_is_chosen_only_if_it_covers_the_service(
 
 
 def test_service_whose_module_has_questions_is_referred_to_it() -> None:
-    with pytest.raises(Refused, match="hasys protect --module samba"):
-        choose_module(ServiceProfile("smbd.service", NEEDED))
+    with pytest.raises(Refused, match="hasys protect --module nfs"):
+        choose_module(ServiceProfile("nfs-mountd.service", NEEDED))
 
 
 def test_data_outside_the_modules_directory_is_found() -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import click
@@ -10,18 +12,19 @@ import pytest
 
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.features.protect.commands import selection
-from hasys.features.protect.steps.services.discovery import Application, discover
+from hasys.features.protect.steps.services.discovery import Application, discover, list_applications
 from hasys.features.protect.steps.services.path_selection import PathSelection
 from hasys.features.protect.steps.services.processes import ProcessFacts
 from hasys.features.protect.steps.services.service_graph import ServiceGraph
 from hasys.features.protect.steps.services.service_links import Service, find_links
 from hasys.features.protect.steps.services.service_paths import RunningService
-from hasys.features.protect.steps.services.service_survey import Survey
+from hasys.features.protect.steps.services.service_survey import Survey, _read_sources, split_line
 from hasys.features.protect.workflow.protect import Claims
 from hasys.model import cluster_level
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from tests.support.messages import has_message
+from tests.support.surveyed_files import write
 
 
 def service(unit: str, text: str = "", *, public: int = 0, local: int = 0, **facts: Any) -> Service:
@@ -238,3 +241,64 @@ def test_server_on_loopback_is_named_if_there_is_no_application(
         selection.choose_application((), may_ask=True)
     assert has_message(error.value.message, code)
     assert ("hasys protect mariadbd" in error.value.message) == (not protected)
+
+
+@pytest.mark.parametrize(
+    ("text", "port"),
+    [
+        ("passdb backend = ldapsam:ldap://127.0.0.1", 389),
+        ("uri ldaps://[::1]/", 636),
+        ("BROKER_URL=amqp://guest:guest@localhost//", 5672),
+        ("url: 'http://localhost/api'", 80),
+        ("mqtt_host = localhost", 1883),
+        ("[mqtt]\nuser = a\nserver = 127.0.0.1", 1883),
+        ("influxdb:\n  host: localhost\nweb:\n  port: 1", 8086),
+        ("TS_HOST=localhost\nA=1\nB=2\nC=3\nTS_PORT=8428", 8428),
+        ('{\n"port": "8086",\n"a": 1,\n"tls": {\n"b": 2\n},\n"c": 3,\n"hostname": "127.0.0.1"\n}', 8086),
+        ("<db>\n<host>localhost</host>\n<a>1</a>\n<b>1</b>\n<port>9000</port>", 9000),
+    ],
+)
+def test_link_needs_no_open_connection_and_no_port_beside_the_host(text: str, port: int) -> None:
+    (link,) = graph(service("client", text), service("server", public=port)).links
+    assert (link.client, link.endpoint) == ("client", port)
+
+
+@pytest.mark.parametrize(
+    ("text", "port"),
+    [
+        ("uri ldap://127.0.0.1:3389", 389),
+        ("uri ldap://[::1]:3389", 389),
+        ("uri ldap://localhost.example", 389),
+        ("url = http://localhost:${PORT}/", 80),
+        ("root_url = http://localhost/", 80),
+        ("http_address = 127.0.0.1", 80),
+        ("mqtt_host = localhost\nmqtt_port = 1884", 1883),
+        ("mqtt_host = broker.example", 1883),
+        ("[a]\nhost = localhost\nx = 1\ny = 1\n[b]\nhost = other\nport = 9000", 9000),
+        ('{"host": "localhost"},\n1,\n2,\n{"host": "other", "port": 9000}', 9000),
+    ],
+)
+def test_settings_that_lead_elsewhere_are_no_link(text: str, port: int) -> None:
+    assert not graph(service("client", text), service("server", public=port)).links
+
+
+def test_settings_are_found_in_a_hidden_directory_and_in_one_long_line(tmp_path: Path) -> None:
+    flows = [{"id": number, "type": "debug"} for number in range(200)] + [{"hostname": "127.0.0.1", "port": "8086"}]
+    write(tmp_path, {".node-red/flows.json": json.dumps(flows), ".cache/a.json": '{"url": "mqtt://localhost"}'})
+    settings = [(place, part) for place, line in _read_sources(str(tmp_path)) for part in split_line(line)]
+    assert Service("node-red", settings=settings).named_endpoints == {8086: f"{tmp_path}/.node-red/flows.json:1"}
+
+
+def test_listed_application_is_complete_or_names_its_module() -> None:
+    services = (
+        service("smbd", "passdb backend = ldapsam:ldap://127.0.0.1", public=445),
+        service("slapd", public=389),
+        service("nfs-mountd", public=20048),
+    )
+    running = {
+        item.unit: RunningService(UnitStatus({"Id": item.unit}), ProcessFacts(), (), PathSelection())
+        for item in services
+    }
+    listed = list_applications(Survey(running, graph(*services)), (), {})
+    assert [(item.units, item.module) for item in listed] == [(("smbd", "slapd"), ""), (("nfs-mountd",), "nfs")]
+    assert find(*services).names == ["slapd", "smbd"]
