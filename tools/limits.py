@@ -5,7 +5,8 @@ from __future__ import annotations
 from hasys.api.schema import fence_levels
 from hasys.api.schema.node_steps import replies
 from hasys.api.server import agent_reports
-from hasys.comparison import job_usage, machine
+from hasys.comparison import discovery, job_usage, machine, named_ports
+from hasys.comparison.software import digests, listing, search
 from hasys.features.protect.steps.proof import web_sites
 from hasys.features.protect.steps.services import path_selection
 from hasys.features.protect.steps.services.generated import restart_loops, start_lines
@@ -146,6 +147,12 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ("Beginning of a crontab's command that identifies its job", format_bytes(crontab.MAX_SHOWN_CHARS)),
         ("Scripts that are read for one job", str(job_usage.MAX_SCRIPTS)),
         ("Paths and commands that are followed in each of them", str(job_usage.MAX_PATHS)),
+        ("Words of a command that are searched for programs", str(discovery.MAX_ARGUMENTS)),
+        ("Lines between the settings for a host and for its port", str(named_ports.MAX_DISTANCE)),
+        ("Entries that are compared in one program without a package", f"{listing.MAX_ENTRIES:,}"),
+        ("Part of each of its files that is compared, half at each end", format_bytes(digests.MAX_HASHED_BYTES)),
+        ("Programs or modules that are compared in a shared directory", str(search.MAX_PARTS)),
+        ("Beginning of a Python distribution's `RECORD` that is read", format_bytes(listing.MAX_RECORD_BYTES)),
         ("Length of a path that a file mentions", format_bytes(shell_variables.MAX_PATH_CHARS)),
         (
             "`hasys protect`: configuration file that is searched for paths and for other services",

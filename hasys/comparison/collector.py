@@ -20,7 +20,9 @@ from hasys.comparison.job_facts import JobFacts
 from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.comparison.packages import open_database
 from hasys.comparison.requirements import Requirements
+from hasys.comparison.software.digests import CACHE_DIRECTORY, SoftwareDigests
 from hasys.comparison.write_watch import UNKNOWN_WRITER, WriteWatch
+from hasys.model.difference_rules import SOFTWARE_KEY
 from hasys.model.value_class import value_class
 from hasys.util import commands
 
@@ -80,6 +82,8 @@ class Collector:
         self._clock = clock
         self._own_paths = (str(data_dir),) if data_dir else ()
         self._records = GroupRecords(data_dir / RECORDS_FILE if data_dir else None)
+        self._digest_cache = data_dir / CACHE_DIRECTORY if data_dir else None
+        self._digests: SoftwareDigests | None = None
         self._coverages: dict[str, Coverage] = {}
         """The coverage of each group by its UID."""
         self._watch = WriteWatch(machine.root)
@@ -93,6 +97,8 @@ class Collector:
 
     def has_changed(self) -> bool:
         """Return whether a file or a setting that the last collection read has changed, or new data was found."""
+        if self._digests is not None and self._digests.is_unfinished:
+            return True
         return self._receive_writes() or self._machine.has_changed() or self._has_configuration_changed()
 
     def _has_configuration_changed(self) -> bool:
@@ -132,8 +138,12 @@ class Collector:
             for name, findings in self._findings.items()
             if name in requests and findings.requirements == requests[name].requirements
         }
+        self._digests = SoftwareDigests(self._digest_cache, self._clock) if self._digest_cache else None
         try:
-            return {name: self._collect_group(name, request, examiner) for name, request in requests.items()}
+            results = {name: self._collect_group(name, request, examiner) for name, request in requests.items()}
+            if self._digests is not None:
+                self._digests.remove_unused()
+            return results
         finally:
             packages.end_pass()
             self._records.save(states)
@@ -169,6 +179,9 @@ class Collector:
                 jobs.add_unprotected_jobs(discovery, findings.service_users)
         keys = list(dict.fromkeys([*discovery.keys, *request.keys]))[:MAX_FACTS]
         examined = {key: examiner.examine(key, is_running=bool(pids)) for key in keys}
+        local_paths = request.state.local_paths if request.state else ()
+        for key in (key for key in keys if key.startswith(SOFTWARE_KEY)):
+            examined[key] = examiner.examine_software(key.removeprefix(SOFTWARE_KEY), self._digests, local_paths)
         if coverage is not None:
             examined |= {key: fact for key in keys if (fact := coverage.examine(key, examiner)) is not None}
         if jobs is not None and request.state:

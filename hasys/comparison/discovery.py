@@ -19,6 +19,8 @@ from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import Location, is_below, is_remote
 from hasys.comparison.processes import ProcessUsage, list_unit_cgroups
 from hasys.comparison.requirements import Invocation, Requirements
+from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code
+from hasys.comparison.software.search import PYTHON, SoftwareSearch
 from hasys.comparison.units import Unit, read_unit
 
 MAX_KEYS = 1500
@@ -26,6 +28,8 @@ MAX_KEYS = 1500
 MAX_DIRECTORY_FILES, MAX_DIRECTORY_ENTRIES = 300, 3000
 """The number of files that are compared in one directory tree, and of entries that are visited to find them."""
 MAX_REFERENCE_DEPTH = 4
+MAX_ARGUMENTS = 200
+"""The number of words of a command that are searched for programs."""
 MAX_DEPENDENTS = 30
 """A package with more dependents than this is a library or an interpreter, and they are not its plugins."""
 MAX_LOCALES = 50
@@ -58,9 +62,9 @@ _CODE_OR_CONFIGURATION = re.compile(
     r"|.*(config|settings)[^/]{0,255}\.(json|xml)|.*/(server|web|context)\.xml"
 )
 _APPLICATION_ROOT = re.compile(r"/(opt|srv|usr/local)/(?!(s?bin|lib|libexec|etc|share)/)[^/]+(?=/)")
-_APPLICATION_DATA = frozenset(
-    ("log", "logs", "tmp", "temp", "work", "cache", "data", "var", "uploads", "node_modules", "site-packages")
-)
+_PROGRAM_NAME = re.compile(r"[\w./][\w./@+-]{0,4095}")
+_MODULE_PATHS = ("PYTHONPATH", "CLASSPATH", "NODE_PATH")
+_CLASS_PATH_OPTIONS = ("-cp", "-classpath", "--class-path", "-p", "--module-path")
 _COMMAND_WORD = re.compile(r"(?:^|[;|&(]|\b(?:exec|then|do|if))[ \t]*([a-z][\w.+-]{1,255}+)(?=\s|$)", re.MULTILINE)
 _DYNAMIC_IDS = range(61184, 65520)
 """The IDs that systemd allocates to a service for as long as it runs."""
@@ -86,7 +90,7 @@ class Discovery:
         self.has_logins = False
         """Whether a service can check the passwords of system users."""
         self._examiner, self._machine, self._packages = examiner, examiner.machine, examiner.packages
-        self._requirements = requirements
+        self._requirements, self._software = requirements, SoftwareSearch(self._machine, self._packages)
         self._visited: set[tuple[str, str]] = set()
         self._created_at_start: list[str] = []
         self._shared_keys = {
@@ -101,8 +105,10 @@ class Discovery:
             self._add_unit(name)
         for invocation in requirements.services:
             self._add_invocation(invocation, is_service=True)
+            self._add_indirect_programs(invocation, is_service=True)
         for invocation in requirements.helpers:
             self._add_invocation(invocation, is_service=False)
+            self._add_indirect_programs(invocation, is_service=False)
         for path in requirements.programs:
             self._add_program(path, is_service=True)
         for pattern in requirements.configuration:
@@ -132,6 +138,8 @@ class Discovery:
         for path in sorted(usage.libraries - linked):
             # The system loads modules for name services and character sets into every program.
             self._add_library(path, is_plugin="/libnss_" not in path and "/gconv/" not in path)
+        for command in usage.commands:
+            self._add_indirect_programs(command, is_service=True)
         for uid in sorted(usage.uids):
             self._add_user(self._machine.user_name(uid))
         for port in usage.ports:
@@ -228,13 +236,17 @@ class Discovery:
         self._add_conventional_configuration(stem)
 
     def _add_unit_commands(self, unit: Unit) -> None:
+        directory = "".join(unit.settings.get("WorkingDirectory", ())).lstrip("-")
+        assignments = (word.partition("=") for value in unit.settings.get("Environment", ()) for word in _split(value))
+        environment = tuple((name, value) for name, _, value in assignments if name in ("PATH", *_MODULE_PATHS))
         for setting, values in unit.settings.items():
             for value in values if setting.startswith("Exec") else ():
-                try:
-                    argv = shlex.split(value.lstrip("-@+!:"))
-                except ValueError:
-                    argv = value.lstrip("-@+!:").split()
-                self._add_invocation(Invocation(tuple(argv)), is_service=setting == "ExecStart")
+                invocation = Invocation(tuple(_split(value.lstrip("-@+!:"))))
+                self._add_invocation(invocation, is_service=setting == "ExecStart")
+                in_context = Invocation(
+                    invocation.argv, "", directory if directory.startswith("/") else "", environment
+                )
+                self._add_indirect_programs(in_context, is_service=setting == "ExecStart")
         others = ("Environment", "LoadCredential", "ConditionPathExists", "AssertPathExists")
         self.add_references(References.of([value for name in others for value in unit.settings.get(name, ())]))
 
@@ -255,6 +267,69 @@ class Discovery:
             for word in dict.fromkeys(_COMMAND_WORD.findall("\n".join(lines))):
                 self._add_program(self._find_program(word, search_path, directory), is_service=False)
         self.add_references(References.of(lines))
+
+    def _add_indirect_programs(self, invocation: Invocation, *, is_service: bool) -> None:
+        """Add the unpackaged software that a command reaches through a wrapper such as env, or through an interpreter.
+
+        No wrapper is known by name: every word counts that names such a program or a file of code.
+        """
+        machine, directory, words = self._machine, invocation.directory or "/", invocation.argv
+        if "-c" in words[:-1]:  # The command of sh, su or runuser.
+            words = (*words[: words.index("-c")], *_split(" ".join(words[words.index("-c") + 1 :])))
+        words = words[:MAX_ARGUMENTS]
+        environment = dict(invocation.environment) | dict(word.split("=", 1) for word in words if "=" in word)
+        interpreter, main, runs_own_code = "", "", False
+        modules = [path for name in _MODULE_PATHS for path in environment.get(name, "").split(":") if path]
+        for previous, word in zip(("", *words), words, strict=False):
+            path = os.path.normpath(os.path.join(directory, word))
+            is_name = _PROGRAM_NAME.fullmatch(word)
+            program = self._find_program(word, environment.get("PATH", _SEARCH_PATH), directory) if is_name else ""
+            if PYTHON.fullmatch(os.path.basename(program)):
+                interpreter = program
+                self._add_software(program)
+            elif previous in _CLASS_PATH_OPTIONS and ("/" in word or ".jar" in word):
+                modules += word.split(":")[:MAX_ARGUMENTS]
+            elif previous == "-m" and interpreter:
+                main = word.partition(".")[0]
+                found = [name for name in (main, f"{main}.py") if machine.locate(f"{directory}/{name}").entry]
+                runs_own_code |= bool(found or modules)
+                modules += found
+            elif self._is_unpackaged(program) and self._is_executable(program):
+                self._add_program(program, is_service=is_service and "/" not in word)
+                runs_own_code = True
+                if PYTHON.fullmatch(os.path.basename(script_interpreter := self._find_interpreter(program))):
+                    interpreter = script_interpreter
+            elif is_code(word) and self._is_unpackaged(path):
+                self._add_mentioned_path(path, depth=1)
+                runs_own_code = True
+        for name in modules[:MAX_ARGUMENTS]:
+            path = os.path.normpath(os.path.join(directory, name.removesuffix("*")))
+            if path.endswith("/node_modules"):
+                self._add_software_keys(f"{path}/{package}" for package in self._software.list_npm_packages(path))
+            self._add_software(path)
+        if self._software.is_project(directory):
+            self._add_software(directory)
+        if is_service and interpreter and (runs_own_code or main):
+            required = "" if runs_own_code else main
+            self._add_software_keys(self._software.find_python_modules(interpreter, environment, required))
+
+    def _is_unpackaged(self, path: str) -> bool:
+        """Return whether a path leads to a comparable file that no package provides."""
+        location = self._locate(path) if self._machine.locate(path).is_file else None
+        return location is not None and not self._packages.owner_of(location.path)
+
+    def _is_executable(self, path: str) -> bool:
+        entry = self._machine.locate(path).entry
+        return entry is not None and bool(entry.mode & 0o111)
+
+    def _find_interpreter(self, script: str) -> str:
+        """Return the program that the first line of a script names, also through env, or ""."""
+        location = self._machine.locate(script)
+        if self._machine.read_bytes(location.path, 2) != b"#!":
+            return ""
+        words = [word for word in self._examiner.read_content(script, location).interpreter if word[0] != "-"]
+        named = [word for word in words if "=" not in word][: 2 if words and words[0].endswith("/env") else 1]
+        return self._find_program(named[-1], _SEARCH_PATH, "/") if named else ""
 
     def _find_program(self, name: str, search_path: str, directory: str) -> str:
         """Return the path of a command, or "" if the search path does not have it."""
@@ -277,6 +352,7 @@ class Discovery:
         elif is_service:
             self._add_conventional_configuration(os.path.basename(path))
             self._add_application_tree(path)
+        self._add_software(path)
         for library in find_libraries(self._machine, location.path).found:
             self._add_library(library, is_plugin=False)
         if self._machine.read_bytes(location.path, 2) == b"#!":
@@ -284,6 +360,11 @@ class Discovery:
             words = [word for word in content.interpreter if not word.startswith("-")]
             for word in words[: 2 if words and words[0].endswith("/env") else 1]:
                 self._add_program(self._find_program(word, _SEARCH_PATH, "/"), is_service=False)
+            if not owner and os.path.basename(self._find_interpreter(path)) in _SHELLS:
+                for directory in ("/usr/local/sbin", "/usr/local/bin"):  # A wrapper can call a program by its name.
+                    for name in sorted(content.references.words.intersection(self._machine.list_directory(directory))):
+                        if "hasys" not in name:
+                            self._add_program(f"{directory}/{name}", is_service=False)
             self.add_references(content.references, depth=1, only_etc=bool(owner) or path.startswith("/etc/init.d/"))
 
     def _add_library(self, path: str, *, is_plugin: bool) -> None:
@@ -314,6 +395,8 @@ class Discovery:
         for dependent in dependents if len(dependents) <= MAX_DEPENDENTS else ():
             if any(path.endswith(".so") for path in self._packages.files_of(dependent)):
                 self._add(f"package:{dependent}")
+        if package.source != name:  # The libraries of a suite read one file, which a script may have generated.
+            self._add_configuration(f"/etc/{package.source}.conf")
         for path in self._packages.files_of(name):
             if not path.startswith("/etc/"):
                 continue
@@ -326,11 +409,26 @@ class Discovery:
                 self._add(f"file:{path}", is_required=False)
 
     def _add_application_tree(self, path: str) -> None:
-        """Add the code and configuration of an application that is installed without a package, as in /opt/NAME."""
+        """Add the configuration and the topmost code of an application without a package, as in /opt/NAME.
+
+        Each of these files has its own key, because it may contain the name of its node.
+        """
         root = _APPLICATION_ROOT.match(path)
         if root and self._is_first_visit("application", root[0]):
-            for file in filter(_CODE_OR_CONFIGURATION.fullmatch, self._walk(root[0], skipped=_APPLICATION_DATA)):
-                self._add(f"file:{file}")
+            files = self._walk(root[0], skipped=DATA_DIRECTORIES | LIBRARY_DIRECTORIES)
+            for file in filter(_CODE_OR_CONFIGURATION.fullmatch, files):
+                if os.path.dirname(file) == root[0] or not is_code(os.path.basename(file)):
+                    self._add(f"file:{file}")
+
+    def _add_software(self, path: str) -> None:
+        """Add the unpackaged software that a file or a directory belongs to."""
+        location = self._locate(path)
+        if location is not None and location.entry is not None and self._is_first_visit("software", path):
+            self._add_software_keys(self._software.find_around(path))
+
+    def _add_software_keys(self, paths: Iterable[str]) -> None:
+        for path in filter(self.is_comparable, paths):
+            self._add(f"software:{path}")
 
     # ------------------------------------------------------------ files
     def _locate(self, path: str) -> Location | None:
@@ -393,6 +491,10 @@ class Discovery:
             if not is_below(path, "/var") or not path.endswith(".key"):  # Name servers maintain their trust anchors.
                 self._add_configuration(path, depth)
                 self._add_application_tree(path)
+            if is_code(os.path.basename(path)):
+                self._add_software(path)
+        elif location.is_file and is_code(os.path.basename(path)):
+            self._add_software(path)
         else:
             # The service writes such a file itself, but it needs the directory.
             self._add_directory(
@@ -448,6 +550,13 @@ class Discovery:
             self._add(f"group:{name}")
             if self._requirements.shares_files:
                 self._add(f"gid:{name}")
+
+
+def _split(text: str) -> list[str]:
+    try:
+        return shlex.split(text)
+    except ValueError:
+        return text.split()
 
 
 def _ancestors(path: str) -> Iterator[str]:

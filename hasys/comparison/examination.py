@@ -12,7 +12,7 @@ import os
 import re
 import stat
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import field
 from pathlib import Path
 
@@ -20,8 +20,11 @@ from hasys.comparison import containers, processes, system_settings
 from hasys.comparison.config_text import Digester, find_paths, parse_settings, significant_lines
 from hasys.comparison.later_accounts import read_password_hashes
 from hasys.comparison.libraries import find_libraries
-from hasys.comparison.machine import MAX_TEXT_BYTES, Entry, Location, Machine, is_remote
+from hasys.comparison.machine import MAX_TEXT_BYTES, Entry, Location, Machine, is_below, is_remote
+from hasys.comparison.named_ports import find_named_ports
 from hasys.comparison.packages import PackageDatabase, hash_file
+from hasys.comparison.software.digests import SoftwareDigests
+from hasys.comparison.software.listing import DIST_INFO, find_metadata
 from hasys.comparison.units import read_unit
 from hasys.model.difference_rules import DEFAULT, NO_PASSWORD, UNLIMITED
 from hasys.model.errors import ConfigRefused
@@ -46,7 +49,8 @@ _NAMED_SETTINGS_FILE = re.compile(r".*\.(conf|cnf|cfg|cf|ini|env|ya?ml|toml|prop
 """The files whose lines begin with names. In another file, the first word of a line could be a secret."""
 _LOCALE = re.compile(r"\b[a-z]{2}_[A-Z]{2}\.[\w-]+")
 _HOST_NAME = re.compile(r"[A-Za-z][\w.-]{1,80}")
-_ENDPOINT = re.compile(r"localhost|127\.|::1|/run/|sock|unix:")
+_ENDPOINT = re.compile(r"localhost|127\.|::1|/run/|sock|unix:|ldapi:")
+_VERSION = re.compile(r'"version"[ \t]*:[ \t]*"(\d[\w.+-]{0,40})"')
 _MAX_WORDS = 2000
 _MAX_MISSING_LIBRARIES = 10
 
@@ -77,6 +81,7 @@ class References:
         users = (value.strip("'\"").partition(" ")[0] for name in ("user", "User") for value in settings.get(name, ()))
         words = frozenset(list(dict.fromkeys(_HOST_NAME.findall(text)))[:_MAX_WORDS])
         endpoints = tuple(line for line in lines if _ENDPOINT.search(line))
+        endpoints += tuple(f"localhost:{port}" for _, port in find_named_ports(lines if endpoints else ()))
         return References(tuple(find_paths(text)), tuple(set(_LOCALE.findall(text))), words, tuple(users), endpoints)
 
 
@@ -136,6 +141,34 @@ class Examiner:
             return _fact(value="taken" if is_taken else "available")
         handler = self._handlers.get(kind)
         return self.machine.memoize(("fact", key), lambda: handler(name)) if handler else None
+
+    def examine_software(self, path: str, digests: SoftwareDigests | None, local_paths: Collection[str]) -> Fact | None:
+        """Return the state of unpackaged software, or None if it is off limits or has not been read completely.
+
+        Without ``digests``, the fact says only whether the software exists.
+        """
+        machine, location = self.machine, self.machine.locate(path)
+        if not path.startswith("/") or location.is_off_limits:
+            return None
+        if is_below(path, *local_paths) or is_below(location.path, *local_paths):
+            return Fact()
+        real = machine.root + location.path
+        metadata = find_metadata(real) if path.endswith(DIST_INFO) else []
+        if location.entry is None and not metadata:
+            return Fact()
+        if digests is None:
+            return _fact(value="installed")
+        excluded = {machine.root + item for item in (*machine.managed_paths, *machine.mounts, *local_paths)}
+        if (summary := digests.summarize(real, excluded)) is None:
+            return None
+        if not summary.files:
+            return Fact()
+        versions = [name.removesuffix(DIST_INFO).rpartition("-")[2] for name in metadata]
+        versions += _VERSION.findall(machine.read_text(f"{path}/package.json"))[:1]
+        # A link to a program can lead to another release that begins with the same file.
+        target = location.path if location.is_file else ""
+        value = self.digester.digest(path, summary.digest, target)
+        return _fact(value=value, count=summary.files, version=", ".join(versions) or None)
 
     def _examine_package(self, name: str) -> Fact:
         package = self.packages.packages.get(name)

@@ -12,12 +12,15 @@ from itertools import islice, takewhile
 from pathlib import Path
 
 from hasys.comparison.machine import Machine, read_virtual_file
+from hasys.comparison.requirements import Invocation
 from hasys.linux import cgroup
 from hasys.model.mount_table import MOUNTINFO_PATH, Mount, parse_mountinfo
 
 MAX_PROCESSES, MAX_DESCRIPTORS = 40, 200
 """The number of processes, and of file descriptors in each, that are inspected. Workers resemble each other."""
 MAX_WRITERS = 300
+MAX_COMMAND_BYTES = 64 << 10
+_SEARCH_VARIABLES = ("PATH", "HOME", "PYTHONPATH", "CLASSPATH", "NODE_PATH")
 _EXECUTABLE_MAPPING = re.compile(r"^\S+ r-x\S \S+ \S+ \S+ +(/.*?)(?: \(deleted\))?$", re.MULTILINE)
 _UID = re.compile(r"^Uid:\s+\d+\s+(\d+)", re.MULTILINE)
 _LISTEN = "0A"
@@ -33,6 +36,8 @@ class ProcessUsage:
     uids: set[int] = field(default_factory=set)
     ports: set[int] = field(default_factory=set)
     """The TCP ports on which the processes listen."""
+    commands: list[Invocation] = field(default_factory=list)
+    """The commands of the processes, which show where a wrapper script has led."""
 
 
 def find_processes(machine: Machine, cgroups: Iterable[str]) -> list[int]:
@@ -123,6 +128,7 @@ def inspect_processes(machine: Machine, pids: Iterable[int]) -> ProcessUsage:
             seen.add((program, uid))
             usage.programs.add(program)
             usage.uids.add(uid)
+            usage.commands.append(_read_command(machine, pid))
             usage.libraries.update(_EXECUTABLE_MAPPING.findall(read_virtual_file(f"{directory}/maps")))
             with os.scandir(f"{directory}/fd") as descriptors:
                 for descriptor in islice(descriptors, MAX_DESCRIPTORS):
@@ -134,6 +140,18 @@ def inspect_processes(machine: Machine, pids: Iterable[int]) -> ProcessUsage:
         port for port, _, inode in listeners if f"socket:[{inode}]" in sockets and port < _FIRST_EPHEMERAL_PORT
     }
     return usage
+
+
+def _read_command(machine: Machine, pid: int) -> Invocation:
+    argv, variables = (
+        os.fsdecode(machine.read_bytes(f"/proc/{pid}/{name}", MAX_COMMAND_BYTES)).split("\0")
+        for name in ("cmdline", "environ")
+    )
+    assignments = (variable.partition("=") for variable in variables)
+    environment, directory = tuple((name, value) for name, _, value in assignments if name in _SEARCH_VARIABLES), ""
+    with contextlib.suppress(OSError):
+        directory = os.readlink(f"{machine.root}/proc/{pid}/cwd")
+    return Invocation(tuple(filter(None, argv)), "", directory, environment)
 
 
 def list_listeners(machine: Machine) -> list[tuple[int, bool, str]]:

@@ -22,6 +22,8 @@ UNLIMITED, DEFAULT = "infinity", "default"
 NO_PASSWORD = "none"  # noqa: S105  # It stands for the lack of one.
 COVERAGE_PREFIXES = ("data:", "service:", "layer:", "compose:", "unprotected-job:")
 """The keys of what an application has outside its group. The remedy changes the group, not a node."""
+SOFTWARE_KEY = "software:"
+"""The prefix of the keys for programs that no package provides."""
 VALIDITY = ("not_before", "not_after")
 """The attributes with the dates of a certificate, in seconds since 1970."""
 _RENEWAL_FRACTION = 0.1
@@ -187,6 +189,17 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
     is_older = compare_versions(standby["version"], active["version"], upstream_only=True) < 0
     versions = _contrast_attribute("version", active, standby)
     return Assessment(msg("difference.version", "version {values}", values=versions), is_older)
+
+
+def _assess_software(active: NodeFact, standby: NodeFact) -> Assessment:
+    if active["version"] != standby["version"]:
+        message = msg("difference.version", "version {values}", values=_contrast_attribute("version", active, standby))
+    elif active["count"] != standby["count"]:
+        counts = _contrast_attribute("count", active, standby)
+        message = msg("difference.software_count", "other program files: {values}", values=counts)
+    else:
+        message = msg("difference.content", "the content differs")
+    return Assessment(message, is_breaking=True)
 
 
 def _assess_job(group: str, active: NodeFact, standby: NodeFact) -> Assessment:
@@ -377,6 +390,7 @@ def _describe_setting(name: str, active: NodeFact, standby: NodeFact) -> str:
 
 _RULES: Mapping[str, Callable[[NodeFact, NodeFact], Assessment]] = {
     "package": _assess_package,
+    "software": _assess_software,
     "user": _assess_user,
     "password": _assess_password,
     "limit": _assess_limit,

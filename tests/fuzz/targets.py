@@ -450,6 +450,7 @@ TARGETS = {
     "small": FuzzTarget(external_targets.small_decoders, external_targets.small_seeds),
     "jobs": FuzzTarget(text_targets.scheduled_jobs, lambda: text_targets.JOBS),
     "start-lines": FuzzTarget(text_targets.start_scripts, lambda: text_targets.JOBS),
+    "programs": FuzzTarget(text_targets.unpackaged_programs, lambda: text_targets.PROGRAMS),
     "settings": FuzzTarget(text_targets.application_settings, lambda: text_targets.SETTINGS),
 }
 """The targets, keyed by the name that ``make fuzz`` accepts."""

@@ -6,8 +6,9 @@ import os
 
 from hasys.comparison import config_text, local_servers
 from hasys.comparison.examination import References
+from hasys.comparison.software import listing
 from hasys.features.protect.steps.proof import own_address, request_choice, web_sites
-from hasys.features.protect.steps.services import path_selection, service_links
+from hasys.features.protect.steps.services import path_selection, service_links, service_survey
 from hasys.features.protect.steps.services.generated import restart_loops, start_lines
 from hasys.model.crontab import Crontab
 from hasys.model.service_protection import Listener
@@ -15,6 +16,7 @@ from hasys.resources.postgresql import environment_file
 from hasys.resources.postgresql.configuration import syntax
 from hasys.resources.scheduled_jobs import templates
 from tests.fuzz import scratch
+from tests.integration.comparison.machines import Node
 from tests.support.job_server import Server
 
 JOBS = [
@@ -29,6 +31,12 @@ SETTINGS = [
     b"root /srv;\ninclude conf.d/*.conf;\nAlias /a /srv/a\na.example {\n",
     b"# hasys begins\nport = 1\n# hasys ends\ndata = '/srv/a b\\101' # x\nhost all @admins 192.0.2.1/32 trust\n",
     b'<!-- x --><title>Shop 1</title>\n<db host="localhost" port="3306" url="mysql:///run/a.sock"/>\n',
+    b'[mqtt]\nhost = localhost\nurl: ldap://a:b@[::1]/\n[{"hostname":"127.0.0.1","tls":{},"port":"8086"}]\n',
+]
+PROGRAMS = [
+    b"/usr/bin/env PATH=/opt/a/bin:. nice -n 5 python3 -m a.b -cp lib/*:../a.jar main.js 'x y'",
+    b'a/__init__.py,sha256=x,1\n"a,b.py",,\n../../../bin/a,,\na-1.dist-info/RECORD,,\n',
+    b'#!/usr/bin/env -S python3 -u\n{"version": "1.0.0", "dependencies": {"@a/b": "1"}}\n/opt/a/src\n',
 ]
 
 
@@ -74,6 +82,23 @@ def application_settings(data: bytes) -> None:
     environment_file.parse_variables(text)
     for line in syntax.split_lines(text):
         path_selection.find_paths(line)
+        list(service_survey.split_line(line))
         list(local_servers.find_endpoints(line))
         syntax.parse_assignment(line)
         syntax.find_rule_includes(line)
+
+
+def unpackaged_programs(data: bytes) -> None:
+    """Use the input as a unit's command, as the script that it starts, and as the files of npm and pip."""
+    assert not any(name.startswith("/") or ".." in name.split("/") for name in listing.parse_record(data))
+    node, text = Node(scratch.path("programs"), "n1", "192.0.2.1"), data.decode(errors="replace")
+    site, package = "/usr/local/lib/python3.11/dist-packages", "/usr/local/lib/node_modules/a"
+    commands = ("python3.11 /opt/a/main.py", f"{package}/main.js", "/opt/a/venv/bin/python", text)
+    node.write("/lib/systemd/system/app.service", "".join(f"ExecStart={command}\n" for command in commands))
+    for path in (
+        "/usr/bin/python3.11", "/opt/a/main.py", "/opt/a/venv/bin/python", f"{package}/main.js",
+        f"{package}/package.json", f"{site}/a-1.dist-info/RECORD", "/opt/a/venv/lib/python3.11/site-packages/a.pth",
+    ):  # fmt: skip
+        node.write(path, text, 0o755)
+    node.write("/opt/a/venv/pyvenv.cfg", text)
+    node.collect()

@@ -18,7 +18,7 @@ from tests import ROOT
 from tests.support.backtracking import find_slow_text
 
 READERS = (
-    "comparison/*.py", "features/migration/**/*.py", "features/protect/steps/**/*.py",
+    "comparison/**/*.py", "features/migration/**/*.py", "features/protect/steps/**/*.py",
     "model/crontab.py", "model/scheduled_jobs.py", "model/shell_variables.py",
     "node/doctor/network_configuration.py", "node/doctor/replication_port_lookup.py", "node/support_bundle.py",
     "resources/ocf_promotable/redis.py", "resources/postgresql/configuration/syntax.py",

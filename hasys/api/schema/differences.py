@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 
 BREAKING, NOTABLE = "Breaking", "Notable"
 MAX_SUMMARY_CHARS = 240
-_KIND_ORDER = ("service", "data", "package", "unit", "user", "group", "uid", "gid", "mount", "program", "library")
+_KIND_ORDER = (
+    "service", "data", "package", "software", "unit", "user", "group", "uid", "gid", "mount", "program", "library",
+)  # fmt: skip
 """The kinds that are listed first, because one of their differences often causes many others."""
 
 

@@ -183,7 +183,7 @@ ROUNDS: tuple[tuple[Planted, ...], ...] = (
                 "add rule inet site in tcp dport 3306 drop'", "crm", "firewall", None),
         Planted("other version of a pip package",
                 "echo 'VERSION = 0' >$(echo /opt/shop/venv/lib/*/site-packages)/pricing.py",
-                "shop", "pricing", None),
+                "shop", "software:/opt/shop/venv"),
         Planted("cron job exists on one node", "mkdir -p /etc/cron.d; echo '0 3 * * * shop true' >/etc/cron.d/cleanup",
                 "shop", "unprotected-job:/etc/cron.d/cleanup:6e0e31", "Notable"),
     ),

@@ -33,7 +33,8 @@ class Node:
 
     def __init__(self, root: Path, name: str, address: str) -> None:
         self.root, self.name, self.accounts = root / name, name, FakeAccounts()
-        self.collector = Collector(Machine(str(self.root), self.accounts), (name, address))
+        (data_dir := root / f"{name}-data").mkdir(parents=True, exist_ok=True)
+        self.collector = Collector(Machine(str(self.root), self.accounts), (name, address), data_dir)
         self.install("1.0-1")
         self.write("/etc/app/conf.d/site.conf", f"name = {name}\nlisten = {address}:80\nserver-id = {name[1]}\n")
         self.write("/var/log/app/app.log", name)

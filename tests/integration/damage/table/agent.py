@@ -15,6 +15,7 @@ import pytest
 
 from hasys.comparison.group_records import GroupRecords
 from hasys.comparison.machine import Machine
+from hasys.comparison.software.digests import SoftwareDigests
 from hasys.config.state import damage_notices, records, shutdown_record
 from hasys.config.state.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.features.backups.restore.records import Copy, read_record, write_record
@@ -88,6 +89,29 @@ def _write_comparison(root: Path, version: int) -> None:
     groups = GroupRecords(root / "data/comparison.json")
     groups.get("1").epoch = version
     groups.save(["1"])
+
+
+def _prepare_software_digests(root: Path) -> Specimen:
+    (program := root / "program").mkdir()
+
+    def summarize() -> str:
+        summary = SoftwareDigests(root / "cache").summarize(str(program), ())
+        assert summary is not None
+        return summary.digest
+
+    (program / "a.py").write_text("1")
+    summarize()
+    (path,) = (root / "cache").iterdir()
+    older = path.read_bytes()
+    (program / "b.py").write_text("2")
+    digest, intact = summarize(), path.read_bytes()
+
+    def read() -> Outcome:
+        is_intact = path.exists() and path.read_bytes() == intact
+        assert summarize() == digest
+        return Outcome.UNAFFECTED if is_intact else Outcome.REDONE
+
+    return Specimen(path, older, read)
 
 
 def _leftovers(root: Path) -> list[bool]:
@@ -243,6 +267,12 @@ FILES = [
         ("comparison/group_records.py:save",),
         _write_comparison,
         lambda root: GroupRecords(root / "data/comparison.json").get("1"),
+    ),
+    StoredFile(
+        "data/software-digests/*",
+        ("comparison/software/digests.py:_save",),
+        _prepare_software_digests,
+        dict.fromkeys(Damage, Outcome.REDONE),
     ),
     *record_files(
         "data/ocf-started.json",

@@ -1,0 +1,166 @@
+"""List the program files of unpackaged software. The comparison and the repair must agree on them.
+
+A piece of software is named by a path: a directory, a single file, or ``SITE/NAME.dist-info`` for what pip has put into
+a directory that several programs share. That name has no version, so that it is the same on every node.
+"""
+
+from __future__ import annotations
+
+import csv
+import os
+import re
+import stat
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from hasys.util.files import read_or_empty
+
+MAX_ENTRIES = 200_000
+"""The number of entries that are visited in one piece of software."""
+MAX_RECORD_BYTES = 16 << 20
+"""The part of a Python distribution's list of files that is read."""
+DIST_INFO = ".dist-info"
+ALTERNATIVES = "/etc/alternatives/"
+TRANSIENT_NAME = re.compile(r"__pycache__|lost\+found|.*\.(pid|out|log([.-][\d-]+)?(\.gz)?|(dpkg|ucf)-\w+|quarantine)")
+DATA_DIRECTORIES = frozenset(("log", "logs", "tmp", "temp", "work", "cache", "data", "var", "uploads"))
+LIBRARY_DIRECTORIES = frozenset(("node_modules", "site-packages", "dist-packages", "vendor"))
+"""An installer fills these directories, so every file in them is a part of the program."""
+_CODE_SUFFIXES = frozenset((
+    "py", "pyz", "sh", "pl", "pm", "rb", "php", "phar", "js", "mjs", "cjs", "wasm", "node", "jar", "war", "ear",
+    "class", "jsp", "so", "dll", "lua", "beam",
+))  # fmt: skip
+_LOCAL_NAMES = frozenset((".git", ".ssh", ".cache", ".npm", ".package-lock.json"))
+
+
+class ProgramFile(NamedTuple):
+    """A regular file or a symbolic link."""
+
+    path: str
+    info: os.stat_result
+
+
+class Contents(NamedTuple):
+    """The entries of one directory that can belong to a program."""
+
+    files: list[ProgramFile]
+    directories: list[str]
+    visited: int
+
+
+def is_in_library(path: str) -> bool:
+    return not LIBRARY_DIRECTORIES.isdisjoint(path.split("/"))
+
+
+def is_code(name: str) -> bool:
+    """Return whether the name of a file marks it as code."""
+    return ("." in name and name.rpartition(".")[2] in _CODE_SUFFIXES) or ".so." in name or name == "package.json"
+
+
+def is_ignored(name: str) -> bool:
+    """Return whether an entry differs between nodes that have the same program."""
+    return name in _LOCAL_NAMES or "hasys" in name or bool(TRANSIENT_NAME.fullmatch(name))
+
+
+def read_directory(directory: str, excluded: Collection[str]) -> Contents:
+    """Return the program files and subdirectories, sorted. The ``excluded`` paths are not even accessed.
+
+    Outside a library, a program's data can lie beside its code, so only code and executables count.
+    """
+    files, directories, entries = list[ProgramFile](), list[str](), list[os.DirEntry[str]]()
+    is_library, is_bin = is_in_library(directory), directory.endswith(("/bin", "/sbin"))
+    with suppress(OSError), os.scandir(directory) as iterator:
+        entries = [entry for entry, _ in zip(iterator, range(MAX_ENTRIES), strict=False)]
+    for entry in sorted(entries, key=lambda entry: entry.name):
+        name, path = entry.name, entry.path
+        if path in excluded or is_ignored(name):
+            continue
+        try:
+            if entry.is_dir(follow_symlinks=False):
+                directories += [path] if is_library or name not in DATA_DIRECTORIES else []
+            elif (is_certain := is_library or is_code(name)) or is_bin or "." not in name:
+                info = entry.stat(follow_symlinks=False)
+                if stat.S_ISLNK(info.st_mode):
+                    is_program = (is_certain or is_bin) and not os.readlink(path).startswith(ALTERNATIVES)
+                else:
+                    is_program = stat.S_ISREG(info.st_mode) and (is_certain or bool(info.st_mode & stat.S_IXUSR))
+                files += [ProgramFile(path, info)] if is_program else []
+        except OSError:
+            continue
+    return Contents(files, directories, len(entries))
+
+
+def walk(root: str, excluded: Collection[str]) -> Iterator[tuple[str, Contents]]:
+    """Yield the directories of a tree in an order that is the same on every node."""
+    pending, visited = [root], 0
+    while pending and visited < MAX_ENTRIES:
+        contents = read_directory(directory := pending.pop(), excluded)
+        visited += contents.visited
+        pending += reversed(contents.directories)
+        yield directory, contents
+
+
+def list_files(path: str, excluded: Collection[str] = ()) -> list[ProgramFile]:
+    """Return the files of the software at a real path."""
+    if path.endswith(DIST_INFO):
+        return _list_distribution(path, excluded)
+    if os.path.isdir(path):
+        return [file for _, contents in walk(path, excluded) for file in contents.files]
+    return _describe(path)
+
+
+def name_distribution(directory: str) -> str:
+    """Return the name without a version for a directory such as ``Flask_Login-0.6.dist-info``."""
+    return re.sub(r"[_.]+", "_", directory.removesuffix(DIST_INFO).partition("-")[0]).lower() + DIST_INFO
+
+
+def find_metadata(path: str) -> list[str]:
+    """Return the directories that describe the installed versions of a distribution."""
+    site, _, name = path.rpartition("/")
+    with suppress(OSError):
+        found = (item for item in os.listdir(site) if item.endswith(DIST_INFO) and name_distribution(item) == name)
+        return sorted(f"{site}/{item}" for item in found if not os.path.islink(f"{site}/{item}"))
+    return []
+
+
+def parse_record(data: bytes) -> list[str]:
+    """Return the paths in a RECORD file that lie in the directory of the distribution, relative to it."""
+    names = []
+    with suppress(csv.Error):
+        for row in csv.reader(os.fsdecode(data).splitlines()):
+            parts = row[0].split("/") if row else [""]
+            if {"", ".", ".."}.isdisjoint(parts) and row[0].isprintable() and not any(map(is_ignored, parts)):
+                names.append(row[0])
+    return names[:MAX_ENTRIES]
+
+
+def read_record(metadata: str) -> list[str]:
+    return parse_record(read_or_empty(Path(metadata, "RECORD"), MAX_RECORD_BYTES))
+
+
+def _list_distribution(path: str, excluded: Collection[str]) -> list[ProgramFile]:
+    site, metadata = os.path.dirname(path), find_metadata(path)
+    enterable = {site: True}
+
+    def can_enter(directory: str) -> bool:
+        pending = []
+        while directory not in enterable:
+            pending.append(directory)
+            directory = os.path.dirname(directory)
+        result = enterable[directory]
+        for inner in reversed(pending):
+            result = enterable[inner] = result and inner not in excluded and not os.path.islink(inner)
+        return result
+
+    # A name that exceeds PATH_MAX cannot exist, and would make the check of its parents slow.
+    names = {f"{site}/{name}" for directory in metadata for name in read_record(directory) if len(name) < 4096}
+    files = (_describe(name) for name in sorted(names) if name not in excluded and can_enter(os.path.dirname(name)))
+    return [file for found in files for file in found]
+
+
+def _describe(path: str) -> list[ProgramFile]:
+    with suppress(OSError):
+        if stat.S_ISREG((info := os.lstat(path)).st_mode) or stat.S_ISLNK(info.st_mode):
+            return [ProgramFile(path, info)]
+    return []

@@ -1,0 +1,251 @@
+"""Test the comparison of programs that no package provides."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+
+from hasys.comparison.collector import GroupRequest
+from hasys.comparison.coverage import GroupState
+from hasys.comparison.requirements import Requirements
+from hasys.comparison.software import digests, listing
+from hasys.comparison.software.digests import SoftwareDigests
+from tests.integration.comparison.machines import SERVICE, Node
+from tests.integration.comparison.test_collector import compare, run_process
+from tests.support.surveyed_files import write
+
+NPM, SITE = "/usr/local/lib/node_modules", "/usr/local/lib/python3.11/dist-packages"
+VENV = "/opt/gw/venv/lib/python3.11/site-packages"
+SOFTWARE = {
+    "/usr/bin/env": "",
+    "/usr/bin/java": "",
+    "/usr/bin/node": "",
+    "/bin/sh": "",
+    "/usr/bin/python3.11": "",
+    "/usr/bin/python3": "-> python3.11",
+    "/usr/local/bin/board": "-> ../lib/node_modules/board/cli.js",
+    "/usr/local/bin/start": "#!/bin/sh\nexec board --quiet\n",
+    f"{NPM}/board/cli.js": "#!/usr/bin/env node\n",
+    f"{NPM}/board/package.json": '{"version": "1.0.0", "peerDependencies": {"@ui/kit": "1"}}',
+    f"{NPM}/board/node_modules/a/view.html": "1",
+    f"{NPM}/board-ldap/index.js": "1",
+    f"{NPM}/@ui/kit/index.js": "1",
+    f"{NPM}/other/index.js": "1",
+    "/usr/local/bin/meter": "#!/usr/bin/env python3\nimport meter\n",
+    f"{SITE}/meter/core.py": "1",
+    f"{SITE}/Meter-1.0.dist-info/RECORD": "meter/core.py,,\nMeter-1.0.dist-info/RECORD,,\n../../../bin/meter,,\n",
+    f"{SITE}/loose.py": "1",
+    "/opt/gw/venv/pyvenv.cfg": "include-system-site-packages = false",
+    "/opt/gw/venv/bin/python": "-> /usr/bin/python3",
+    f"{VENV}/gw.py": "1",
+    f"{VENV}/__editable__.local.pth": "/home/kim/local/src\n",
+    "/home/kim/local/src/local.py": "1",
+    "/opt/erp/erp.jar": "1",
+    "/opt/erp/lib/driver.jar": "1",
+    "/opt/erp/lib/native/a.so": "1",
+    "/opt/erp/lib/state.db": "1",
+    "/opt/erp/data/upload.js": "1",
+    "/data/web/package.json": "{}",
+    "/data/web/src/server.js": "1",
+    "/data/tool/bin/tool": "1",
+    "/data/tool/lib/libtool.so.1": "1",
+    "/opt/acme/mes/bin/mes": "1",
+    "/opt/acme/mes/lib/a.jar": "1",
+    "/opt/acme/other/lib/a.jar": "1",
+    "/opt/shop": "-> shop-1",
+    **{f"/opt/shop-{n}/{name}": text for n in "12" for name, text in (("bin/run", "1"), ("lib/a.jar", n))},
+}
+
+
+def install(node: Node, files: Mapping[str, str]) -> None:
+    for path, content in files.items():
+        (file := node.root / path[1:]).parent.mkdir(parents=True, exist_ok=True)
+        file.unlink(missing_ok=True)
+        if content.startswith("-> "):
+            file.symlink_to(content[3:])
+        else:
+            node.write(path, content, 0o755 if "/bin/" in path or content.startswith("#!") else 0o644)
+
+
+def create_pair(root: Path, unit: str) -> tuple[Node, Node]:
+    nodes = Node(root, "n1", "192.0.2.11"), Node(root, "n2", "192.0.2.12")
+    for node in nodes:
+        install(node, {**SOFTWARE, "/lib/systemd/system/app.service": f"[Service]\n{unit}\n", "/etc/ssl/app.crt": ""})
+        with (node.root / "var/lib/dpkg/info/app.list").open("a") as packaged:
+            packaged.writelines(f"{path}\n" for path in SOFTWARE if path.startswith(("/usr/bin/", "/bin/")))
+    return nodes
+
+
+@pytest.mark.parametrize(
+    ("unit", "file", "key"),
+    [
+        ("ExecStart=/usr/bin/env board", f"{NPM}/board/node_modules/a/view.html", f"{NPM}/board"),
+        ("ExecStart=/usr/local/bin/board", f"{NPM}/board-ldap/index.js", f"{NPM}/board-ldap"),
+        ("ExecStart=/usr/local/bin/start", f"{NPM}/@ui/kit/index.js", f"{NPM}/@ui/kit"),
+        ("ExecStart=/bin/sh -c 'exec board'", f"{NPM}/board/new.js", f"{NPM}/board"),
+        (f"ExecStart=node {NPM}/board/cli.js", f"{NPM}/board/new.js", f"{NPM}/board"),
+        (f"Environment=NODE_PATH={NPM}\nExecStart=node", f"{NPM}/other/index.js", f"{NPM}/other"),
+        ("WorkingDirectory=/data/web\nExecStart=node .", "/data/web/src/server.js", "/data/web"),
+        ("ExecStart=/usr/local/bin/meter", f"{SITE}/meter/core.py", f"{SITE}/meter.dist-info"),
+        ("ExecStart=/usr/bin/python3 -m meter.core", f"{SITE}/loose.py", f"{SITE}/loose.py"),
+        ("ExecStart=/opt/gw/venv/bin/python -m gw", f"{VENV}/gw.py", "/opt/gw/venv"),
+        ("Environment=PATH=/opt/gw/venv/bin\nExecStart=/usr/bin/env python -m gw", f"{VENV}/gw.py", "/opt/gw/venv"),
+        ("ExecStart=/opt/gw/venv/bin/python -m local", "/home/kim/local/src/local.py", "/home/kim/local/src"),
+        ("ExecStart=java -jar /opt/erp/erp.jar", "/opt/erp/lib/driver.jar", "/opt/erp/lib"),
+        ("WorkingDirectory=/opt/erp\nExecStart=java -jar erp.jar", "/opt/erp/lib/driver.jar", "/opt/erp/lib"),
+        ("ExecStart=java -cp /opt/erp/lib/* Main", "/opt/erp/lib/native/a.so", "/opt/erp/lib"),
+        ("ExecStart=/data/tool/bin/tool", "/data/tool/lib/libtool.so.1", "/data/tool/lib"),
+        ("ExecStart=/opt/acme/mes/bin/mes", "/opt/acme/mes/lib/a.jar", "/opt/acme/mes/lib"),
+    ],
+)
+def test_change_is_breaking_however_the_unit_reaches_the_program(
+    tmp_path: Path, unit: str, file: str, key: str
+) -> None:
+    n1, n2 = create_pair(tmp_path, unit)
+    assert compare(n1, n2) == {}
+    n1.write(file, "2")
+    ((found, message),) = compare(n1, n2).items()
+    assert (found, message.startswith("notable")) == (f"software:{key}", False)
+
+
+@pytest.mark.parametrize(
+    ("unit", "file"),
+    [
+        ("ExecStart=board", f"{NPM}/other/index.js"),
+        ("ExecStart=board", f"{NPM}/board/node_modules/.cache/a.js"),
+        ("ExecStart=board", f"{NPM}/board/debug.log"),
+        ("ExecStart=meter", f"{SITE}/meter/__pycache__/core.pyc"),
+        ("ExecStart=python3 -m http.server", f"{SITE}/meter/core.py"),
+        ("ExecStart=/opt/gw/venv/bin/python -m gw", f"{SITE}/meter/core.py"),
+        ("ExecStart=java -jar /opt/erp/erp.jar", "/opt/erp/lib/state.db"),
+        ("ExecStart=java -jar /opt/erp/erp.jar", "/opt/erp/data/upload.js"),
+        ("ExecStart=/opt/acme/mes/bin/mes", "/opt/acme/other/lib/a.jar"),
+    ],
+)
+def test_data_and_other_software_make_no_difference(tmp_path: Path, unit: str, file: str) -> None:
+    n1, n2 = create_pair(tmp_path, unit)
+    n1.write(file, "2")
+    assert compare(n1, n2) == {}
+
+
+def test_differences_name_versions_and_leftovers(tmp_path: Path) -> None:
+    n1, n2 = create_pair(tmp_path, "ExecStartPre=board\nExecStart=meter")
+    n1.write(f"{NPM}/board/package.json", '{"version": "2.0.0"}')
+    (n1.root / f"{SITE[1:]}/Meter-1.0.dist-info").rename(n1.root / f"{SITE[1:]}/meter-2.0.dist-info")
+    install(n1, {f"{SITE}/meter-2.0.dist-info/RECORD": "meter/core.py,,\nmeter-2.0.dist-info/METADATA,,"})
+    install(n1, {f"{SITE}/meter-2.0.dist-info/METADATA": "2"})
+    install(n2, {f"{NPM}/board-ldap/old.js": "", f"{SITE}/tool.py": "", f"{SITE}/tool-1.dist-info/RECORD": "tool.py,,"})
+    assert compare(n1, n2) == {
+        f"software:{NPM}/board": "version 1.0.0 on n2, 2.0.0 on n1",
+        f"software:{NPM}/board-ldap": "other program files: 2 on n2, 1 on n1",
+        f"software:{SITE}/meter.dist-info": "version 1.0 on n2, 2.0 on n1",
+        f"software:{SITE}/tool.dist-info": "notable: exists only on n2",
+    }
+
+
+def test_link_to_another_release_differs_although_both_nodes_have_both(tmp_path: Path) -> None:
+    n1, n2 = create_pair(tmp_path, "ExecStart=/opt/shop/bin/run")
+    install(n1, {"/opt/shop": "-> shop-2"})
+    assert compare(n1, n2) == {"software:/opt/shop/lib": "the content differs"}
+
+
+def test_running_process_shows_where_a_wrapper_has_led(tmp_path: Path) -> None:
+    n1, n2 = create_pair(tmp_path, "")
+    requirements = run_process(n1)
+    n1.write("/proc/7/cmdline", "java\0-jar\0erp.jar\0")
+    (n1.root / "proc/7/cwd").symlink_to("/opt/erp")
+    n1.write("/opt/erp/lib/driver.jar", "2")
+    assert "software:/opt/erp/lib" in compare(n1, n2, requirements)
+
+
+def test_replicated_and_local_paths_are_left_out(tmp_path: Path) -> None:
+    requirements = SERVICE + Requirements(managed_paths=("/data/web/files",))
+    facts = []
+    for node in create_pair(tmp_path, "WorkingDirectory=/data/web\nExecStart=node ."):
+        install(node, {"/data/web/files/a.js": node.name, "/data/web/built/a.js": node.name})
+        request = GroupRequest(requirements, state=GroupState("1", node.name, local_paths=("/data/web/built",)))
+        facts.append(node.collector.collect({"g": request}, b"k")["g"].facts["software:/data/web"])
+    assert facts[0] == facts[1]
+    assert facts[0].attributes["count"] == "2"
+
+
+def test_file_named_after_the_source_package_is_compared(tmp_path: Path) -> None:
+    node = Node(tmp_path, "n1", "192.0.2.11")
+    node.write("/var/lib/dpkg/status", "Package: app\nStatus: install ok installed\nSource: suite\nVersion: 1\n")
+    node.write("/etc/suite.conf", "realm = A")
+    assert node.collect().discovered["file:/etc/suite.conf"]
+
+
+class Tree:
+    """A tree that is too large to be swept in every pass, with a clock and a count of the work."""
+
+    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.path = write(root / "app", {f"{directory}/{n}.js": "1" for directory in "abc" for n in range(4)})
+        self.now, self.read_seconds = 1000.0, 0.0
+        self.listed: list[str] = []
+        self.read: list[str] = []
+        read_directory, hash_file = listing.read_directory, digests._hash_file
+
+        def note_listing(path: str, excluded: frozenset[str]) -> listing.Contents:
+            self.listed.append(path)
+            return read_directory(path, excluded)
+
+        def note_reading(file: listing.ProgramFile) -> str:
+            self.read.append(os.path.relpath(file.path, self.path))
+            self.now += self.read_seconds
+            return hash_file(file)
+
+        monkeypatch.setattr(listing, "read_directory", note_listing)
+        monkeypatch.setattr(digests, "_hash_file", note_reading)
+        monkeypatch.setattr(digests, "SPARE_ENTRIES", 1)
+        monkeypatch.setattr(digests, "_SETTLE_NANOSECONDS", -1)
+
+    def summarize(self) -> str | None:
+        self.listed, self.read = [], []
+        summary = SoftwareDigests(self.path.with_name("cache"), lambda: self.now).summarize(str(self.path), ())
+        return summary.digest if summary else None
+
+    def change(self, name: str) -> None:
+        """Write a file. The timestamp of its directory may be too coarse to show that it is new."""
+        file = self.path / name
+        before, is_new = file.parent.stat().st_ctime_ns, not file.exists()
+        file.write_text("22")
+        while is_new and file.parent.stat().st_ctime_ns == before:
+            os.utime(file.parent)
+
+
+def test_unchanged_tree_costs_no_access_to_its_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tree = Tree(tmp_path, monkeypatch)
+    first = tree.summarize()
+    assert (tree.summarize(), tree.listed, tree.read) == (first, [], [])
+    tree.change("a/state.db")
+    assert (tree.summarize(), tree.listed, tree.read) == (first, [f"{tree.path}/a"], [])
+    tree.change("b/new.js")
+    assert (tree.summarize() != first, tree.read) == (True, ["b/new.js"])
+
+
+def test_sweep_finds_a_file_that_was_overwritten_in_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tree = Tree(tmp_path, monkeypatch)
+    first = tree.summarize()
+    tree.change("c/1.js")
+    tree.now += digests.SWEEP_SECONDS
+    assert (tree.summarize() != first, tree.read) == (True, ["c/1.js"])
+
+
+def test_slow_disk_is_read_over_several_passes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    tree = Tree(tmp_path / "slow", monkeypatch)
+    tree.read_seconds = digests.PASS_SECONDS / 4
+    results = [(tree.summarize(), len(tree.read)) for _ in range(3)]
+    assert results == [(None, 5), (None, 5), (Tree(tmp_path / "fast", monkeypatch).summarize(), 2)]
+
+
+def test_pipes_loops_and_paths_that_leave_the_directory_are_not_followed(tmp_path: Path) -> None:
+    record = "../secret.py,,\n/etc/passwd,,\nlink/secret.py,,\npipe.py,,\na.py,,\n"
+    site = write(tmp_path, {"secret.py": "", "site/a.py": "", "site/a-1.dist-info/RECORD": record}) / "site"
+    os.mkfifo(site / "pipe.py")
+    (site / "link").symlink_to("..")
+    for path in (site, site / "a.dist-info"):
+        assert [file.path for file in listing.list_files(str(path))] == [f"{site}/a.py"]
