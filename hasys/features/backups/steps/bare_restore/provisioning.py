@@ -118,7 +118,7 @@ class Provisioning:
         """Return the kit's blueprint with the groups of this cluster in place of the old one's."""
         saved, objects = self.kit.read_blueprint(self.group), await list_objects(self.config)
         if "/" in self.skipped:  # The data still needs its owners.
-            saved = replace(saved, software=Software(saved.software.platform), entries=(), mirrored=())
+            saved = replace(saved, software=Software(saved.software.platform), entries=(), mirrored=(), programs=())
         others = (path for path in saved.managed_paths if path not in saved.needs.replicated)
         return replace(
             saved,

@@ -17,6 +17,7 @@ from hasys.comparison.config_text import Digester
 from hasys.comparison.examination import Examiner
 from hasys.comparison.machine import Accounts, Machine, is_remote
 from hasys.comparison.packages import hash_file, open_database
+from hasys.comparison.software.listing import is_in_library
 from hasys.config import NodeConfig
 from hasys.features.protect.steps.preparation.blueprint import ABSENT, DIRECTORY, FILE, LINK, Entry
 from hasys.model.protected_paths import check_replicable_file
@@ -62,6 +63,8 @@ class Files:
         self.mounts = examiner.machine.mounts
         remote = (point for point, mount in self.mounts.items() if is_remote(mount))
         self._excluded = tuple(f"{path}/" for path in (*excluded, *remote) if path != "/")
+        self.boundaries = frozenset((*(path[:-1] for path in self._excluded), *self.mounts))
+        """The paths that a walk through a tree does not enter."""
         self._user_name, self._group_name = cache(Accounts().user_name), cache(Accounts().group_name)
 
     def is_off_limits(self, path: str) -> bool:
@@ -89,6 +92,7 @@ class Files:
         is_hashed = info.st_size <= MAX_HASHED_BYTES
         content = hash_file(path, "sha256") if is_hashed else f"{info.st_size}@{int(info.st_mtime)}"
         is_setting = path.startswith(CONFIG_TREES) or path.endswith((".conf", ".env", ".ini", ".properties", ".yml"))
+        is_setting &= path.startswith(CONFIG_TREES) or not is_in_library(path)  # There, every byte is compared.
         fact = self._examiner.examine(f"file:{path}", is_running=False) if is_setting else None
         attributes = dict(fact.attributes) if fact else {}
         return entry._replace(size=info.st_size, modified_ns=info.st_mtime_ns, content=content, fact=attributes)

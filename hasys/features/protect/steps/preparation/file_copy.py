@@ -32,7 +32,10 @@ async def copy_files(plan: FilePlan, channel: Reader, on_progress: Callable[[str
     """Change the files. The caller has put those that are replaced or removed into the quarantine."""
     for path in plan.removed:
         with _pinned(path) as place:
-            place.unlink(missing_ok=True)
+            if place.is_dir() and not place.is_symlink():
+                shutil.rmtree(place)
+            else:
+                place.unlink(missing_ok=True)
     for entry in plan.written:
         if entry.type != FILE:
             create_entry(entry, plan.locations[entry.path])

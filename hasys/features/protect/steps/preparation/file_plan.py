@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from hasys.comparison.software.listing import is_in_library
 from hasys.config.state.quarantine import has_space
 from hasys.features.protect.steps.preparation.blueprint import (
     ABSENT,
@@ -22,6 +23,7 @@ from hasys.features.protect.steps.preparation.blueprint import (
 )
 from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files, has_same_content
 from hasys.features.protect.steps.preparation.inventory import Inventory
+from hasys.features.protect.steps.preparation.leftovers import Leftovers
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.util.files import nearest_existing
@@ -40,6 +42,8 @@ class FilePlan:
     newer: list[str] = field(default_factory=list)
     """The replaced files that were changed later than those of the source."""
     removed: list[str] = field(default_factory=list)
+    kept: list[str] = field(default_factory=list)
+    """The paths that the source lacks, and that stay because a service or a job outside the group names them."""
     locations: dict[str, str] = field(default_factory=dict)
     """The real path of each entry here, where a directory may be a link to another disk."""
     obstacles: list[str] = field(default_factory=list)
@@ -81,7 +85,7 @@ class FilePlan:
 def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_packages: Collection[str]) -> FilePlan:
     """Return what differs. ``new_packages`` are being installed, so their default configuration counts for nothing."""
     plan, versions = FilePlan(), {package.name: package.version for package in blueprint.software.packages}
-    directories, fresh = {"": ""}, set[str]()
+    directories, fresh, optional = {"": ""}, set[str](), set(blueprint.optional)
     for entry in blueprint.entries:
         parent, _, name = entry.path.rpartition("/")
         if parent not in directories or name in ("", ".", ".."):
@@ -90,7 +94,10 @@ def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_pac
         if files.is_off_limits(path):
             continue
         current = Entry(path, ABSENT) if parent in fresh else files.describe(path)
-        if (entry.type, current.type, current.user) == (DIRECTORY, LINK, "root") and os.path.isdir(path):
+        if entry.path in optional and current.type != ABSENT:
+            continue
+        is_relocated = (entry.type, current.type, current.user) == (DIRECTORY, LINK, "root") and os.path.isdir(path)
+        if is_relocated and not is_in_library(parent):  # There, a link leads to another version.
             directories[entry.path] = os.path.realpath(path)
             continue
         is_binding = entry.is_required or entry.package in new_packages
@@ -123,9 +130,19 @@ def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_pac
             fresh.add(entry.path)
         if entry.type == DIRECTORY:
             directories[entry.path] = path
-    extra = _find_extra_files(blueprint, files, inventory, {*plan.locations.values(), *plan.locations})
-    replaced = tuple(f"{path}/" for path in plan.replaced)
-    plan.removed += (path for path in dict.fromkeys(extra) if not path.startswith(replaced))
+    known = {*plan.locations.values(), *plan.locations}
+    programs = [
+        directories.get(path) or f"{directories[parent]}/{os.path.basename(path)}"
+        for path in blueprint.programs
+        if (parent := os.path.dirname(path)) in directories and path not in fresh
+    ]
+    leftovers = Leftovers(files, inventory, known, blueprint.needs.units)
+    extra = (*_find_extra_files(blueprint, files, inventory, known), *leftovers.find(programs))
+    plan.removed, plan.kept = leftovers.spare_other_software(plan.removed), leftovers.kept
+    gone = {*plan.replaced, *plan.removed, *extra}
+    plan.removed = [
+        path for path in dict.fromkeys((*plan.removed, *extra)) if gone.isdisjoint(map(str, Path(path).parents))
+    ]
     return plan
 
 

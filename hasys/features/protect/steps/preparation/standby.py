@@ -205,6 +205,14 @@ class Gap:
                 source=source,
                 names=list_names(self.files.newer),
             )
+        if self.files.kept:
+            yield msg(
+                "preparation.kept_files",
+                "{source} lacks these paths, but they stay because another service or a job of this node uses them: "
+                "{names}",
+                source=source,
+                names=list_names(self.files.kept),
+            )
         if idle := package_units.list_idle_services(self._blueprint, self.new_packages):
             yield msg(
                 "preparation.idle_services",

@@ -20,6 +20,8 @@ from hasys.comparison.collector import Collector, GroupRequest
 from hasys.comparison.examination import Fact
 from hasys.comparison.machine import Accounts, Machine
 from hasys.comparison.requirements import Invocation, Requirements
+from hasys.comparison.software.listing import DIST_INFO, list_files
+from hasys.comparison.software.search import SoftwareSearch
 from hasys.comparison.units import read_unit
 from hasys.config import NodeConfig
 from hasys.features.protect.steps.preparation import accounts, apt, images, machine_settings, package_units
@@ -41,7 +43,7 @@ _PATH_KINDS = ("file", "directory", "program", "library")
 _CRON_FILE = re.compile(r"/etc/cron\.\w+/[^./][^/]*")
 _LOCALE_PACKAGE = re.compile(r"locales(-all)?|glibc-(langpack-\w+|all-langpacks)")
 _LANGUAGE_TREES = {
-    "python": ("/usr/local/lib*/python3*",),
+    "python": ("/usr/local/lib*/python3*/*-packages",),
     "perl": ("/usr/local/share/perl*", "/usr/local/lib*/perl5", "/usr/local/lib/*/perl"),
     "ruby": ("/var/lib/gems", "/usr/local/share/gems"),
     "nodejs": ("/usr/local/lib/node_modules",),
@@ -80,6 +82,14 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
         excluded += tuple(path for path in glob.glob("/usr/*") if path != "/usr/local")
     files = FileSurvey(Files(examiner, (*excluded, "/tmp", "/var/tmp")), inventory)  # noqa: S108  # Only compared.
     mirrored = _add_paths(files, needs, names, examiner.machine)
+    _add_software(files, names["software"], SoftwareSearch(examiner.machine, examiner.packages))
+    # The content of a mount is not surveyed, so the Standby must not take its own files there for leftovers.
+    mounts = (
+        point
+        for point in examiner.machine.mounts
+        if any(is_within(os.path.dirname(point), path) for path in files.programs)
+    )
+    needs = replace(needs, skipped=(*needs.skipped, *mounts))
     for path in (*differing["file"], *differing["program"], *differing["library"]):
         files.add_exactly(path)
     databases = {name: database for name in needs.databases if (database := describe_database(name, files))}
@@ -98,6 +108,8 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
         taken_ids=tuple({*(user.pw_uid for user in pwd.getpwall()), *(group.gr_gid for group in grp.getgrall())}),
         entries=tuple(entry for _, entry in sorted(files.entries.items())),
         mirrored=tuple(mirrored),
+        programs=tuple(sorted(files.programs)),
+        optional=tuple(sorted(files.optional - files.programs)),
         alternatives=files.alternatives,
         settings={key: dict(found.facts[key].attributes) for key in keys if machine_settings.is_setting(key)},
         databases=databases,
@@ -118,6 +130,8 @@ def _split_keys(keys: Iterable[str]) -> _Names:
 def _add_resources(needs: Needs, own: Sequence[pb.Object]) -> Needs:
     accepted = _split_keys(needs.accepted)
     kept = [path for kind in _PATH_KINDS for path in accepted[kind]]
+    for path in accepted["software"]:
+        kept += [file.path for file in list_files(path)] if path.endswith(DIST_INFO) else [path]
     local = (path for obj in own for path in obj.group.spec.local_paths)
     kept += (path for path in local if not any(is_within(key.partition(":")[2], path) for key in needs.differences))
     tools = ["restic" for obj in own if obj.group.spec.backup.repository]
@@ -189,15 +203,27 @@ def _add_paths(files: FileSurvey, needs: Needs, names: _Names, machine: Machine)
     if needs.images or names["image"]:  # The users of a container only happen to have the IDs of system accounts.
         files.uids -= set(_SYSTEM_IDS) - uids
         files.gids -= set(_SYSTEM_IDS) - gids
-    for language in sorted({split_name(name)[0] for name in files.applications} & _LANGUAGE_TREES.keys()):
-        for root in (root for pattern in _LANGUAGE_TREES[language] for root in sorted(glob.glob(pattern))):
-            # Where pip has installed hasys for the whole machine, the tree has the libraries of the running hasys.
-            if not glob.glob(f"{root}/*/hasys") and glob.glob(f"{root}/*/*"):
-                files.add_tree(root)
     for path in glob.glob("/etc/ld.so.conf.d/*.conf"):
         if set(os.fsdecode(read_or_empty(Path(path))).split()) & set(map(os.path.dirname, names["library"])):
             files.add_if_missing(path)
     return mirrored
+
+
+def _add_software(files: FileSurvey, paths: Iterable[str], search: SoftwareSearch) -> None:
+    """Add the unpackaged programs, and the modules that their languages have for the whole machine."""
+    for path in paths:
+        files.add_software(path)
+    for language in sorted({split_name(name)[0] for name in files.applications} & _LANGUAGE_TREES.keys()):
+        for root in (root for pattern in _LANGUAGE_TREES[language] for root in sorted(glob.glob(pattern))):
+            if language == "python":
+                for path in search.list_distributions(root):
+                    files.add_software(path)
+            elif language == "nodejs":
+                for path in (f"{root}/{name}" for name in search.list_npm_packages(root)):
+                    files.add_tree(path)
+                    files.optional.add(path)
+            elif glob.glob(f"{root}/*/*"):
+                files.add_tree(root)
 
 
 def _describe_software(

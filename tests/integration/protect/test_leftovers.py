@@ -1,0 +1,94 @@
+"""Replace one version of an unpackaged program by another, and check what is removed and what stays."""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from hasys.comparison.software.digests import SoftwareDigests
+from hasys.config.state.quarantine import Origin, Quarantine
+from hasys.features.protect.steps.preparation import leftovers
+from hasys.features.protect.steps.preparation.file_copy import copy_files
+from hasys.model.preparation import Needs
+from tests.support.offered_tree import Source
+from tests.support.surveyed_files import write
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture(autouse=True)
+def own_starters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(leftovers, "UNIT_DIRECTORY", f"{tmp_path}/units")
+    monkeypatch.setattr(leftovers, "JOB_FILES", (f"{tmp_path}/crontab",))
+
+
+def read_tree(root: Path) -> dict[str, str]:
+    return {str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()}
+
+
+def digest(path: Path, cache: Path) -> str:
+    summary = SoftwareDigests(cache).summarize(str(path), ())
+    assert summary is not None
+    return summary.digest
+
+
+async def test_old_modules_go_to_the_quarantine_and_data_stays(tmp_path: Path) -> None:
+    new = {"main.js": "2", "node_modules/a/index.js": "2", "node_modules/a/ci.yml": "node_name: x"}
+    root = write(tmp_path / "app", new)
+    expected, source = digest(root, tmp_path / "cache"), Source(root, programs=(str(root),))
+    old = {"main.js": "1", "old.js": "1", "plugin/a.js": "1", "node_modules/a/ci.yml": "node_name: y"}
+    old |= {"node_modules/a/node_modules/b/README": "1", "node_modules/a/node_modules/b/lib/index.js": "1"}
+    data = {"records.db": "x", "plugin/records.db": "x", "uploads/a.js": "x", "server.log": "x"}
+    write(root, old | data)
+    plan = source.plan()
+    assert plan.removed == [f"{root}/{name}" for name in ("old.js", "node_modules/a/node_modules", "plugin/a.js")]
+    sources = {path[1:]: Path(path) for path in (*plan.replaced, *plan.removed)}
+    entry = Quarantine(tmp_path / "index").copy(
+        Origin("Group", "web", "web", str(root), ""), sources, tmp_path / "kept"
+    )
+    await copy_files(plan, source, print)
+    assert read_tree(root) == new | data
+    assert digest(root, tmp_path / "cache") == expected
+    assert read_tree(entry.location) == {f"{str(root)[1:]}/{name}": text for name, text in old.items()}
+    assert list(source.plan().describe()) == []
+
+
+def describe_distribution(name: str, *files: str) -> dict[str, str]:
+    record = f"{name}.dist-info/RECORD"
+    return dict.fromkeys(files, name) | {record: "".join(f"{path},,\n" for path in (*files, record))}
+
+
+async def test_distribution_is_replaced_and_its_neighbors_stay(tmp_path: Path) -> None:
+    new = describe_distribution("meter-2", "ns/meter/core.py")
+    site = write(tmp_path / "dist-packages", new)
+    source = Source(site, programs=(f"{site}/meter.dist-info",))
+    others = describe_distribution("tool-1", "ns/__init__.py", "ns/tool/a.py") | {"loose.py": ""}
+    old = describe_distribution("Meter-1", "ns/__init__.py", "ns/meter/core.py", "legacy/a.py")
+    write(site, old | others | {"legacy/__pycache__/a.pyc": ""})
+    await copy_files(source.plan(), source, print)
+    assert read_tree(site) == new | others
+    assert not {"legacy", "Meter-1.dist-info"} & set(os.listdir(site))
+
+
+def test_program_of_another_service_or_job_stays(tmp_path: Path) -> None:
+    root = write(tmp_path / "shared", {"bin/run.sh": ""})
+    source = Source(root, programs=(str(root),))
+    source.blueprint = replace(source.blueprint, needs=Needs("web", "n1", units=("web.service",)))
+    write(root, dict.fromkeys(("bin/backup.sh", "bin/old.sh", "report/bin/start.sh", "report/lib/a.jar"), ""))
+    starters = {
+        "crontab": "bin/backup.sh",
+        "units/report.service": "report/bin/start.sh",
+        "units/web.service": "bin/old.sh",
+    }
+    write(tmp_path, {name: f"run={root}/{path}\n" for name, path in starters.items()})
+    plan = source.plan()
+    assert (plan.removed, plan.kept) == ([f"{root}/bin/old.sh"], [f"{root}/bin/backup.sh", f"{root}/report"])
+
+
+async def test_other_global_package_is_copied_only_if_it_is_missing(tmp_path: Path) -> None:
+    root = write(tmp_path / "node_modules", {"a/new.js": "2", "b/new.js": "2"})
+    source = Source(root, optional=(f"{root}/a", f"{root}/b"))
+    write(root, {"a/old.js": "1"})
+    await copy_files(source.plan(), source, print)
+    assert read_tree(root) == {"a/old.js": "1", "b/new.js": "2"}
