@@ -146,8 +146,7 @@ class Machine:
         key, signature = (purpose, path), self.signature(path)
         cached = self._derived.get(key) or self._previous_derived.get(key)
         if cached is None or cached[0] != signature:
-            is_settled = signature is None or abs(time.time_ns() - signature[-1]) > _SETTLE_NANOSECONDS
-            cached = signature if is_settled else object(), compute()
+            cached = signature if signature is None or is_settled(signature[-1]) else object(), compute()
         self._derived[key] = cached
         result: _Result = cached[1]
         return result
@@ -240,6 +239,11 @@ class Machine:
 
     def group_name(self, gid: int) -> str:
         return self.memoize(("gid", gid), lambda: self._accounts.group_name(gid))
+
+
+def is_settled(changed_ns: int) -> bool:
+    """Return whether the next change of a file with this ctime will give it another one."""
+    return abs(time.time_ns() - changed_ns) > _SETTLE_NANOSECONDS
 
 
 def is_remote(mount: Mount) -> bool:

@@ -12,13 +12,13 @@ import json
 import logging
 import os
 import stat
-import time
 import zlib
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from hasys.comparison.machine import is_settled
 from hasys.comparison.software import listing
 from hasys.comparison.software.listing import DIST_INFO, ProgramFile
 from hasys.util.files import open_without_blocking, read_or_empty, replacing
@@ -35,8 +35,6 @@ MAX_HASHED_BYTES = 32 << 20
 """Of a larger file, half of this is read at each end. An executable has its build ID there, and a JAR its checksums."""
 PASS_SECONDS = 4.0
 """The time that one pass may spend on sweeps. The next pass continues."""
-_SETTLE_NANOSECONDS = 100_000_000
-"""A file that changed more recently than this can change again without getting another timestamp."""
 _BOOKKEEPING = tuple(f"{DIST_INFO}/{name}" for name in ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json"))
 """These files say how a distribution was installed, so they differ between equal installations."""
 
@@ -55,7 +53,7 @@ class Summary(NamedTuple):
 class SoftwareDigests:
     """The digests of one pass."""
 
-    def __init__(self, directory: Path, clock: Callable[[], float] = time.time) -> None:
+    def __init__(self, directory: Path, clock: Callable[[], float]) -> None:
         self.is_unfinished = False
         """Whether the pass has run out of time."""
         self._directory, self._clock = directory, clock
@@ -164,7 +162,7 @@ def _has_changed(summary: Summary, excluded: Collection[str]) -> bool:
 
 def _sign(info: os.stat_result) -> str:
     """Return a text that changes with the content of an entry, or "" if it is too early to rely on that."""
-    if abs(time.time_ns() - info.st_ctime_ns) <= _SETTLE_NANOSECONDS:
+    if not is_settled(info.st_ctime_ns):
         return ""
     return f"{info.st_ino:x}.{info.st_size:x}.{info.st_ctime_ns:x}"
 

@@ -12,7 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from hasys.comparison.collector import Collector, GroupRequest, GroupResult
 from hasys.comparison.machine import Account, Accounts, Machine
-from hasys.comparison.requirements import Requirements
+from hasys.comparison.requirements import Invocation, Requirements
+from hasys.model.difference_rules import NodeFact, assess
 
 UNIT = "[Service]\nUser=app\nEnvironmentFile=-/etc/default/app\nExecStart=/usr/sbin/appd\nLimitNOFILE=1024\n"
 CONFIG = "port = 80\ninclude /etc/app/conf.d/*.conf\nlog = /var/log/app/app.log\ncertificate = /etc/ssl/app.crt\n"
@@ -74,3 +75,35 @@ def certificate(*names: str, days: int = 30) -> str:
     builder = x509.CertificateBuilder(subject, subject, key.public_key(), 1, end - datetime.timedelta(days=90), end)
     builder = builder.add_extension(x509.SubjectAlternativeName(map(x509.DNSName, names)), critical=False)
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
+
+
+def compare(active: Node, standby: Node, requirements: Requirements = SERVICE) -> dict[str, str]:
+    """Return the message of each difference by its key. That of a notable one begins with ``notable``."""
+    found = [node.collect(requirements).discovered for node in (active, standby)]
+    keys = tuple(sorted({*found[0], *found[1]}))
+    ours, theirs = (node.collect(requirements, keys).facts for node in (active, standby))
+    differences = {}
+    for key in ours.keys() & theirs.keys():
+        facts = [
+            NodeFact(
+                node.name,
+                fact.attributes,
+                dict.fromkeys([*ours[key].settings, *theirs[key].settings], "") | dict(fact.settings),
+            )
+            for node, fact in ((active, ours[key]), (standby, theirs[key]))
+        ]
+        if assessment := assess(key, *facts):
+            is_breaking = assessment.is_breaking and any(discovered.get(key) for discovered in found)
+            differences[key] = assessment.message if is_breaking else f"notable: {assessment.message}"
+    return differences
+
+
+def run_process(node: Node, *libraries: str) -> Requirements:
+    """Make the service appear to run with the libraries loaded, and return the requirements that name its cgroup."""
+    node.write("/proc/self/mountinfo", "30 1 0:40 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")
+    node.write("/sys/fs/cgroup/g/cgroup.procs", "7\n")
+    node.write("/proc/7/maps", "".join(f"1000-2000 r-xp 00000000 08:01 12    {path}\n" for path in libraries))
+    (node.root / "proc/7/fd").mkdir()
+    (node.root / "proc/7/exe").symlink_to("/usr/sbin/appd")
+    (node.root / "proc/7/root").symlink_to(node.root)
+    return Requirements(services=(Invocation(("/usr/sbin/appd",)),), cgroups=("g",), managed_paths=("/etc/app",))

@@ -11,11 +11,10 @@ import pytest
 
 from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import Machine
-from hasys.comparison.requirements import Invocation, Requirements
-from hasys.model.difference_rules import NodeFact, assess
+from hasys.comparison.requirements import Requirements
 from hasys.resources.postgresql.kind_registration import POSTGRESQL
 from hasys.v1 import objects_pb2 as pb
-from tests.integration.comparison.machines import CONFIG, SERVICE, Node, certificate
+from tests.integration.comparison.machines import CONFIG, SERVICE, Node, certificate, compare, run_process
 
 
 @pytest.fixture
@@ -28,27 +27,6 @@ def n2(tmp_path: Path, n1: Node) -> Node:
     node = Node(tmp_path, "n2", "192.0.2.12")
     shutil.copy(n1.root / "etc/ssl/app.crt", node.root / "etc/ssl/app.crt")
     return node
-
-
-def compare(active: Node, standby: Node, requirements: Requirements = SERVICE) -> dict[str, str]:
-    """Return the message of each difference by its key. That of a notable one begins with ``notable``."""
-    found = [node.collect(requirements).discovered for node in (active, standby)]
-    keys = tuple(sorted({*found[0], *found[1]}))
-    ours, theirs = (node.collect(requirements, keys).facts for node in (active, standby))
-    differences = {}
-    for key in ours.keys() & theirs.keys():
-        facts = [
-            NodeFact(
-                node.name,
-                fact.attributes,
-                dict.fromkeys([*ours[key].settings, *theirs[key].settings], "") | dict(fact.settings),
-            )
-            for node, fact in ((active, ours[key]), (standby, theirs[key]))
-        ]
-        if assessment := assess(key, *facts):
-            is_breaking = assessment.is_breaking and any(discovered.get(key) for discovered in found)
-            differences[key] = assessment.message if is_breaking else f"notable: {assessment.message}"
-    return differences
 
 
 def test_discovery_leads_from_the_unit_to_everything_else(n1: Node) -> None:
@@ -217,17 +195,6 @@ def test_odd_files_do_not_stop_the_collection(n1: Node) -> None:
     ).facts
     assert {"file:/etc/app/binary.conf", "file:/etc/app/korean.conf", "file:/etc/app/bad.crt"} <= set(facts)
     assert not {"later-kind:x", "limit:app.service/User", "file:/etc/app/up/ssl/app.crt"} & set(facts)
-
-
-def run_process(node: Node, *libraries: str) -> Requirements:
-    """Make the service appear to run with the libraries loaded, and return the requirements that name its cgroup."""
-    node.write("/proc/self/mountinfo", "30 1 0:40 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")
-    node.write("/sys/fs/cgroup/g/cgroup.procs", "7\n")
-    node.write("/proc/7/maps", "".join(f"1000-2000 r-xp 00000000 08:01 12    {path}\n" for path in libraries))
-    (node.root / "proc/7/fd").mkdir()
-    (node.root / "proc/7/exe").symlink_to("/usr/sbin/appd")
-    (node.root / "proc/7/root").symlink_to(node.root)
-    return Requirements(services=(Invocation(("/usr/sbin/appd",)),), cgroups=("g",), managed_paths=("/etc/app",))
 
 
 def test_library_outside_the_search_path_is_found_in_the_process_and_remembered(n1: Node, n2: Node) -> None:

@@ -13,8 +13,7 @@ from hasys.comparison.coverage import GroupState
 from hasys.comparison.requirements import Requirements
 from hasys.comparison.software import digests, listing
 from hasys.comparison.software.digests import SoftwareDigests
-from tests.integration.comparison.machines import SERVICE, Node
-from tests.integration.comparison.test_collector import compare, run_process
+from tests.integration.comparison.machines import SERVICE, Node, compare, run_process
 from tests.support.surveyed_files import write
 
 NPM, SITE = "/usr/local/lib/node_modules", "/usr/local/lib/python3.11/dist-packages"
@@ -201,7 +200,7 @@ class Tree:
         monkeypatch.setattr(listing, "read_directory", note_listing)
         monkeypatch.setattr(digests, "_hash_file", note_reading)
         monkeypatch.setattr(digests, "SPARE_ENTRIES", 1)
-        monkeypatch.setattr(digests, "_SETTLE_NANOSECONDS", -1)
+        monkeypatch.setattr(digests, "is_settled", lambda changed: True)
 
     def summarize(self) -> str | None:
         self.listed, self.read = [], []

@@ -28,7 +28,7 @@ def read_tree(root: Path) -> dict[str, str]:
 
 
 def digest(path: Path, cache: Path) -> str:
-    summary = SoftwareDigests(cache).summarize(str(path), ())
+    summary = SoftwareDigests(cache, lambda: 0.0).summarize(str(path), ())
     assert summary is not None
     return summary.digest
 

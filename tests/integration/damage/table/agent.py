@@ -95,7 +95,7 @@ def _prepare_software_digests(root: Path) -> Specimen:
     (program := root / "program").mkdir()
 
     def summarize() -> str:
-        summary = SoftwareDigests(root / "cache").summarize(str(program), ())
+        summary = SoftwareDigests(root / "cache", lambda: 0.0).summarize(str(program), ())
         assert summary is not None
         return summary.digest
 
