@@ -49,7 +49,8 @@ class ServiceGraph:
 
         def rank(unit: str) -> tuple[bool, ...]:
             service = self.services[unit]
-            return _WEB_PORTS.isdisjoint(service.public_ports), service.engine is not None, unit in servers
+            has_tcp = any(item.protocol == "tcp" and not item.is_loopback for item in service.listeners)
+            return _WEB_PORTS.isdisjoint(service.public_ports), service.engine is not None, unit in servers, not has_tcp
 
         return min((unit for unit in units if self.services[unit].public_ports), key=rank, default=units[0])
 

@@ -302,3 +302,9 @@ def test_listed_application_is_complete_or_names_its_module() -> None:
     listed = list_applications(Survey(running, graph(*services)), (), {})
     assert [(item.units, item.module) for item in listed] == [(("smbd", "slapd"), ""), (("nfs-mountd",), "nfs")]
     assert find(*services).names == ["slapd", "smbd"]
+
+
+def test_helper_with_only_udp_ports_is_not_the_front() -> None:
+    names = Service("nmbd", listeners=[Listener("udp", 137, "::")], directories=["/srv/docs"])
+    files = service("smbd", public=445, directories=["/srv/docs"])
+    assert graph(names, files).list_applications() == [["smbd", "nmbd"]]
