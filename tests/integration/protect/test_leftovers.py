@@ -92,3 +92,10 @@ async def test_other_global_package_is_copied_only_if_it_is_missing(tmp_path: Pa
     write(root, {"a/old.js": "1"})
     await copy_files(source.plan(), source, print)
     assert read_tree(root) == {"a/old.js": "1", "b/new.js": "2"}
+
+
+def test_plan_counts_the_many_files_of_a_program(tmp_path: Path) -> None:
+    root = write(tmp_path / "app", {"main.js": ""})
+    source = Source(root, programs=(str(root),))
+    write(root, dict.fromkeys(("main.js", *(f"{number}.js" for number in range(30))), ""))
+    assert any(f"{root}/... (30)" in step for step in source.plan().describe())

@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from hasys.comparison.software.listing import is_in_library
+from hasys.comparison.software.listing import DIST_INFO, is_in_library
 from hasys.config.state.quarantine import has_space
 from hasys.features.protect.steps.preparation.blueprint import (
     ABSENT,
@@ -28,6 +28,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.util.files import nearest_existing
 
+_MAX_LISTED_FILES = 10
 _INACTIVE_FILE = re.compile(r".*(~|\.((dpkg|ucf)-\w+|rpmnew|rpmsave|bak|old|orig|log|pid|lock)|-available/.*|/\.[^/]*)")
 
 
@@ -44,6 +45,8 @@ class FilePlan:
     removed: list[str] = field(default_factory=list)
     kept: list[str] = field(default_factory=list)
     """The paths that the source lacks, and that stay because a service or a job outside the group names them."""
+    programs: list[str] = field(default_factory=list)
+    """The real paths here that name unpackaged software."""
     locations: dict[str, str] = field(default_factory=dict)
     """The real path of each entry here, where a directory may be a link to another disk."""
     obstacles: list[str] = field(default_factory=list)
@@ -68,11 +71,12 @@ class FilePlan:
                 lambda names: msg(
                     "preparation.replace", "replace {names}, and keep the old files in the quarantine", names=names
                 ),
-                self.replaced,
+                self._abridge(self.replaced),
             )
         if self.removed:
             yield describe_paths(
-                lambda names: msg("preparation.remove", "move {names} to the quarantine", names=names), self.removed
+                lambda names: msg("preparation.remove", "move {names} to the quarantine", names=names),
+                self._abridge(self.removed),
             )
         if self.adjusted:
             yield describe_paths(
@@ -80,6 +84,16 @@ class FilePlan:
                 (entry.path for entry in self.adjusted),
                 limit=12,
             )
+
+    def _abridge(self, paths: Sequence[str]) -> list[str]:
+        """Return the paths with one item for the many files of a program, which would hide all others."""
+        roots = {os.path.dirname(path) if path.endswith(DIST_INFO) else path for path in self.programs}
+        owners = [max(roots.intersection(map(str, Path(path).parents)), default=path) for path in paths]
+        counts = Counter(owners)
+        return [
+            f"{root}/... ({counts[root]})" if counts[root] > _MAX_LISTED_FILES else path
+            for path, root in zip(paths, owners, strict=True)
+        ]
 
 
 def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_packages: Collection[str]) -> FilePlan:
@@ -131,13 +145,13 @@ def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_pac
         if entry.type == DIRECTORY:
             directories[entry.path] = path
     known = {*plan.locations.values(), *plan.locations}
-    programs = [
+    plan.programs = [
         directories.get(path) or f"{directories[parent]}/{os.path.basename(path)}"
         for path in blueprint.programs
         if (parent := os.path.dirname(path)) in directories and path not in fresh
     ]
     leftovers = Leftovers(files, inventory, known, blueprint.needs.units)
-    extra = (*_find_extra_files(blueprint, files, inventory, known), *leftovers.find(programs))
+    extra = (*_find_extra_files(blueprint, files, inventory, known), *leftovers.find(plan.programs))
     plan.removed, plan.kept = leftovers.spare_other_software(plan.removed), leftovers.kept
     gone = {*plan.replaced, *plan.removed, *extra}
     plan.removed = [
