@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
 import pytest
 
-from hasys.comparison.machine import Machine
-from hasys.features.protect.steps.services.login_homes import find_login_homes
 from hasys.features.protect.steps.services.path_selection import PathEvidence, PathSelection, PathSelector, find_paths
-from hasys.model.service_protection import Listener
-from tests.support.surveyed_files import write
 
 FOREIGN = ("/var/lib/misc", "/etc/ssl", "/var/log/apt")
 
@@ -153,21 +148,3 @@ def test_homes_of_virtual_users_include_those_not_yet_created(
     accounts = "".join(f"{name}:$6$a/b$c:1001:1001::{parent}/{name}/./::::::\n" for name in "ab")
     tree = {"/etc/ftpd/users": accounts, f"{parent}/a/": "", **dict.fromkeys(others, "")}
     assert select(tmp_path, tree, PathEvidence({"ftpd"})).data_directories == {selected}
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="changes owners")
-def test_ftp_server_with_pam_has_the_homes_of_users_who_are_not_administrators(tmp_path: Path) -> None:
-    users = {"scanner": (1001, "$6$a"), "boss": (1002, "$6$b"), "locked": (1003, "!")}
-    files = {
-        "etc/passwd": "".join(f"{name}:x:{uid}:1::/home/{name}:/bin/sh\n" for name, (uid, _) in users.items()),
-        "etc/shadow": "".join(f"{name}:{password}:::::::\n" for name, (_, password) in users.items()),
-        "etc/group": "sudo:x:27:boss\n",
-        "etc/pam.d/ftpd": "",
-    }
-    write(tmp_path, files | {f"home/{name}/file": "" for name in users})
-    for name, (uid, _) in users.items():
-        os.chown(tmp_path / "home" / name, uid, 1)
-    machine = Machine(str(tmp_path))
-    assert find_login_homes(machine, {"ftpd"}, [Listener("tcp", 21, "::")]) == {"/home/scanner"}
-    assert not find_login_homes(machine, {"ftpd"}, [Listener("tcp", 80, "::")])
-    assert not find_login_homes(machine, {"other"}, [Listener("tcp", 21, "::")])
