@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import hashlib
+import time
 from pathlib import Path
 
 from cryptography import x509
@@ -35,7 +36,8 @@ class Node:
     def __init__(self, root: Path, name: str, address: str) -> None:
         self.root, self.name, self.accounts = root / name, name, FakeAccounts()
         (data_dir := root / f"{name}-data").mkdir(parents=True, exist_ok=True)
-        self.collector = Collector(Machine(str(self.root), self.accounts), (name, address), data_dir)
+        now = time.time()  # The clock stands still, so no pass runs out of time.
+        self.collector = Collector(Machine(str(self.root), self.accounts), (name, address), data_dir, lambda: now)
         self.install("1.0-1")
         self.write("/etc/app/conf.d/site.conf", f"name = {name}\nlisten = {address}:80\nserver-id = {name[1]}\n")
         self.write("/var/log/app/app.log", name)
