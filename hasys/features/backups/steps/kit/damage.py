@@ -71,7 +71,7 @@ def find_damage(
     other_versions = {name for name in saved if name not in present or present[name].version != saved[name]}
     upgraded = [name for name in blueprint.software.wanted if name in other_versions]
     entries = (_tighten(entry, index.time, has_upgrades=bool(upgraded)) for entry in blueprint.entries)
-    plan = plan_files(replace(blueprint, entries=tuple(entries), optional=()), files, installed, ())
+    plan = plan_files(replace(blueprint, entries=tuple(entries), programs=(), optional=()), files, installed, ())
     older, kept = list[str](), list[str]()
 
     def is_damaged(path: str, entry: Entry | None = None) -> bool:

@@ -80,6 +80,14 @@ async def test_edit_from_before_the_backup_that_the_standby_lacked_stays(saved: 
     assert has_message(warning, "kit.older_files", names=f"{saved.root}/site.conf")
 
 
+async def test_code_that_was_added_to_a_program_stays_and_is_named(saved: Saved) -> None:
+    saved.blueprint = replace(saved.blueprint, mirrored=(), programs=(str(saved.root),))
+    write(saved.root, added := {"lib/new.jar": "1"})
+    (warning,) = (await saved.restore()).warnings
+    assert saved.read() == FILES | added
+    assert has_message(warning, "kit.added_files")
+
+
 async def test_file_of_another_group_stays(saved: Saved) -> None:
     write(saved.root, edits := {"site.conf": "listen 443"})
     (warning,) = (await saved.restore(shared=(f"{saved.root}/site.conf",))).warnings
