@@ -21,6 +21,7 @@ from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.comparison.packages import open_database
 from hasys.comparison.requirements import Requirements
 from hasys.comparison.software.digests import CACHE_DIRECTORY, SoftwareDigests
+from hasys.comparison.software.listing import is_in_library
 from hasys.comparison.write_watch import UNKNOWN_WRITER, WriteWatch
 from hasys.model.difference_rules import SOFTWARE_KEY
 from hasys.model.value_class import value_class
@@ -138,7 +139,8 @@ class Collector:
             for name, findings in self._findings.items()
             if name in requests and findings.requirements == requests[name].requirements
         }
-        self._digests = SoftwareDigests(self._digest_cache, self._clock) if self._digest_cache else None
+        if self._digest_cache:
+            self._digests = SoftwareDigests(self._digest_cache, self._clock, digester.identities)
         try:
             results = {name: self._collect_group(name, request, examiner) for name, request in requests.items()}
             if self._digests is not None:
@@ -180,8 +182,13 @@ class Collector:
         keys = list(dict.fromkeys([*discovery.keys, *request.keys]))[:MAX_FACTS]
         examined = {key: examiner.examine(key, is_running=bool(pids)) for key in keys}
         local_paths = request.state.local_paths if request.state else ()
-        for key in (key for key in keys if key.startswith(SOFTWARE_KEY)):
-            examined[key] = examiner.examine_software(key.removeprefix(SOFTWARE_KEY), self._digests, local_paths)
+        if software := [key for key in keys if key.startswith(SOFTWARE_KEY)]:
+            # A file with a key of its own is compared only there, where the user may have accepted its difference.
+            named = (key.partition(":")[2] for key in keys if key.startswith(("file:", "program:", "library:")))
+            compared = {path for name in named if not is_in_library(path := self._machine.locate(name).path)}
+            for key in software:
+                path = key.removeprefix(SOFTWARE_KEY)
+                examined[key] = examiner.examine_software(path, self._digests, local_paths, compared)
         if coverage is not None:
             examined |= {key: fact for key in keys if (fact := coverage.examine(key, examiner)) is not None}
         if jobs is not None and request.state:

@@ -19,7 +19,7 @@ from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import Location, is_below, is_remote
 from hasys.comparison.processes import ProcessUsage, list_unit_cgroups
 from hasys.comparison.requirements import Invocation, Requirements
-from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code
+from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code, is_in_library
 from hasys.comparison.software.search import PYTHON, SoftwareSearch
 from hasys.comparison.units import Unit, read_unit
 
@@ -278,7 +278,7 @@ class Discovery:
             words = (*words[: words.index("-c")], *_split(" ".join(words[words.index("-c") + 1 :])))
         words = words[:MAX_ARGUMENTS]
         environment = dict(invocation.environment) | dict(word.split("=", 1) for word in words if "=" in word)
-        interpreter, main, runs_own_code = "", "", False
+        interpreter, main, runs_own_code, scripts = "", "", False, list[str]()
         modules = [path for name in _MODULE_PATHS for path in environment.get(name, "").split(":") if path]
         for previous, word in zip(("", *words), words, strict=False):
             path = os.path.normpath(os.path.join(directory, word))
@@ -299,19 +299,22 @@ class Discovery:
                 runs_own_code = True
                 if PYTHON.fullmatch(os.path.basename(script_interpreter := self._find_interpreter(program))):
                     interpreter = script_interpreter
+                    scripts.append(program)
             elif is_code(word) and self._is_unpackaged(path):
                 self._add_mentioned_path(path, depth=1)
+                scripts += [path] if path.endswith(".py") else []
                 runs_own_code = True
         for name in modules[:MAX_ARGUMENTS]:
             path = os.path.normpath(os.path.join(directory, name.removesuffix("*")))
             if path.endswith("/node_modules"):
-                self._add_software_keys(f"{path}/{package}" for package in self._software.list_npm_packages(path))
+                self._add_software_keys((f"{path}/{item}", True) for item in self._software.list_npm_packages(path))
             self._add_software(path)
         if self._software.is_project(directory):
             self._add_software(directory)
         if is_service and interpreter and (runs_own_code or main):
             required = "" if runs_own_code else main
-            self._add_software_keys(self._software.find_python_modules(interpreter, environment, required))
+            texts = (*words, *map(machine.read_text, (*scripts, f"{directory}/requirements.txt")))
+            self._add_software_keys(self._software.find_python_modules(interpreter, environment, required, texts))
 
     def _is_unpackaged(self, path: str) -> bool:
         """Return whether a path leads to a comparable file that no package provides."""
@@ -378,6 +381,8 @@ class Discovery:
                 self._add(f"library:{path}")
         else:
             self._add(f"library:{path}")
+            if is_in_library(path):  # A loaded extension shows that the program needs its module.
+                self._add_software(path)
 
     def _add_service_package(self, name: str) -> None:
         """Add a package that provides the service, with its other parts, its plugins and its configuration."""
@@ -409,16 +414,12 @@ class Discovery:
                 self._add(f"file:{path}", is_required=False)
 
     def _add_application_tree(self, path: str) -> None:
-        """Add the configuration and the topmost code of an application without a package, as in /opt/NAME.
-
-        Each of these files has its own key, because it may contain the name of its node.
-        """
+        """Add the code and configuration of an application that is installed without a package, as in /opt/NAME."""
         root = _APPLICATION_ROOT.match(path)
         if root and self._is_first_visit("application", root[0]):
             files = self._walk(root[0], skipped=DATA_DIRECTORIES | LIBRARY_DIRECTORIES)
             for file in filter(_CODE_OR_CONFIGURATION.fullmatch, files):
-                if os.path.dirname(file) == root[0] or not is_code(os.path.basename(file)):
-                    self._add(f"file:{file}")
+                self._add(f"file:{file}")
 
     def _add_software(self, path: str) -> None:
         """Add the unpackaged software that a file or a directory belongs to."""
@@ -426,9 +427,10 @@ class Discovery:
         if location is not None and location.entry is not None and self._is_first_visit("software", path):
             self._add_software_keys(self._software.find_around(path))
 
-    def _add_software_keys(self, paths: Iterable[str]) -> None:
-        for path in filter(self.is_comparable, paths):
-            self._add(f"software:{path}")
+    def _add_software_keys(self, parts: Iterable[tuple[str, bool]]) -> None:
+        for path, is_required in parts:
+            if self.is_comparable(path):
+                self._add(f"software:{path}", is_required=is_required)
 
     # ------------------------------------------------------------ files
     def _locate(self, path: str) -> Location | None:

@@ -21,7 +21,6 @@ from hasys.comparison.config_text import Digester, find_paths, parse_settings, s
 from hasys.comparison.later_accounts import read_password_hashes
 from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import MAX_TEXT_BYTES, Entry, Location, Machine, is_below, is_remote
-from hasys.comparison.named_ports import find_named_ports
 from hasys.comparison.packages import PackageDatabase, hash_file
 from hasys.comparison.software.digests import SoftwareDigests
 from hasys.comparison.software.listing import DIST_INFO, find_metadata
@@ -81,7 +80,6 @@ class References:
         users = (value.strip("'\"").partition(" ")[0] for name in ("user", "User") for value in settings.get(name, ()))
         words = frozenset(list(dict.fromkeys(_HOST_NAME.findall(text)))[:_MAX_WORDS])
         endpoints = tuple(line for line in lines if _ENDPOINT.search(line))
-        endpoints += tuple(f"localhost:{port}" for _, port in find_named_ports(lines if endpoints else ()))
         return References(tuple(find_paths(text)), tuple(set(_LOCALE.findall(text))), words, tuple(users), endpoints)
 
 
@@ -142,10 +140,12 @@ class Examiner:
         handler = self._handlers.get(kind)
         return self.machine.memoize(("fact", key), lambda: handler(name)) if handler else None
 
-    def examine_software(self, path: str, digests: SoftwareDigests | None, local_paths: Collection[str]) -> Fact | None:
+    def examine_software(
+        self, path: str, digests: SoftwareDigests | None, local_paths: Collection[str], compared: Collection[str]
+    ) -> Fact | None:
         """Return the state of unpackaged software, or None if it is off limits or has not been read completely.
 
-        Without ``digests``, the fact says only whether the software exists.
+        Without ``digests``, the fact says only whether the software exists. ``compared`` has the files to leave out.
         """
         machine, location = self.machine, self.machine.locate(path)
         if not path.startswith("/") or location.is_off_limits:
@@ -156,9 +156,9 @@ class Examiner:
         metadata = find_metadata(real) if path.endswith(DIST_INFO) else []
         if location.entry is None and not metadata:
             return Fact()
-        if digests is None:
+        if digests is None or location.path in compared:
             return _fact(value="installed")
-        excluded = {machine.root + item for item in (*machine.managed_paths, *machine.mounts, *local_paths)}
+        excluded = {machine.root + item for item in (*machine.managed_paths, *machine.mounts, *local_paths, *compared)}
         if (summary := digests.summarize(real, excluded)) is None:
             return None
         if not summary.files:
@@ -168,7 +168,11 @@ class Examiner:
         # A link to a program can lead to another release that begins with the same file.
         target = location.path if location.is_file else ""
         value = self.digester.digest(path, summary.digest, target)
-        return _fact(value=value, count=summary.files, version=", ".join(versions) or None)
+        code = " ".join(
+            ":".join((bucket, count, *(self.digester.digest(path, part)[:8] for part in parts)))
+            for bucket, (count, *parts) in sorted(summary.buckets.items())
+        )
+        return _fact(value=value, code=code or None, count=summary.files, version=", ".join(versions) or None)
 
     def _examine_package(self, name: str) -> Fact:
         package = self.packages.packages.get(name)

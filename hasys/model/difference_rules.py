@@ -68,6 +68,9 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
         return first.get("value") == second.get("value")
     if key.startswith("data:") and "files" in first:
         return first["files"] == second.get("files")
+    if key.startswith(SOFTWARE_KEY):
+        is_equal = all(first.get(name) == second.get(name) for name in ("value", "version"))
+        return is_equal and not _compare_code(first, second)
     if key == "system:memory":
         low, high = sorted(_as_number(attributes.get("value", "")) or 0.0 for attributes in (first, second))
         return low >= high * _MEMORY_TOLERANCE
@@ -191,7 +194,23 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
     return Assessment(msg("difference.version", "version {values}", values=versions), is_older)
 
 
+def _compare_code(first: Mapping[str, str], second: Mapping[str, str]) -> list[float]:
+    """Return, for each bucket of program files that differs, how many more files the second node has in it.
+
+    A bucket is written as ``NAME:FILES:DIGEST:PORTABLE_DIGEST``.
+    """
+    ours, theirs = (
+        {row[0]: row[1:] for word in attributes.get("code", "").split() if len(row := word.split(":")) == 4}
+        for attributes in (first, second)
+    )
+    pairs = ((ours.get(name, ["0", "", ""]), theirs.get(name, ["0", "", ""])) for name in {*ours, *theirs})
+    return [(_as_number(b[0]) or 0) - (_as_number(a[0]) or 0) for a, b in pairs if a[1] != b[1] and a[2] != b[2]]
+
+
 def _assess_software(active: NodeFact, standby: NodeFact) -> Assessment:
+    """Additional code that no installer owns may belong to another program, so a repair keeps it."""
+    surpluses = _compare_code(active.attributes, standby.attributes)
+    is_breaking = any(active[name] != standby[name] for name in ("value", "version")) or min(surpluses, default=1) <= 0
     if active["version"] != standby["version"]:
         message = msg("difference.version", "version {values}", values=_contrast_attribute("version", active, standby))
     elif active["count"] != standby["count"]:
@@ -199,7 +218,7 @@ def _assess_software(active: NodeFact, standby: NodeFact) -> Assessment:
         message = msg("difference.software_count", "other program files: {values}", values=counts)
     else:
         message = msg("difference.content", "the content differs")
-    return Assessment(message, is_breaking=True)
+    return Assessment(message, is_breaking)
 
 
 def _assess_job(group: str, active: NodeFact, standby: NodeFact) -> Assessment:

@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from hasys.comparison.config_text import Digester
 from hasys.comparison.machine import is_settled
 from hasys.comparison.software import listing
 from hasys.comparison.software.listing import DIST_INFO, ProgramFile
@@ -35,6 +36,8 @@ MAX_HASHED_BYTES = 32 << 20
 """Of a larger file, half of this is read at each end. An executable has its build ID there, and a JAR its checksums."""
 PASS_SECONDS = 4.0
 """The time that one pass may spend on sweeps. The next pass continues."""
+BUCKETS = 64
+"""The number of digests for the code that no installer owns. An additional file can hide a change only in its own."""
 _BOOKKEEPING = tuple(f"{DIST_INFO}/{name}" for name in ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json"))
 """These files say how a distribution was installed, so they differ between equal installations."""
 
@@ -43,20 +46,22 @@ class Summary(NamedTuple):
     """The first line of a cache file. The second has the digest of each file, and only a sweep parses it."""
 
     digest: str = ""
-    """Empty while the first reading of some files is unfinished."""
+    """That of the files that an installer owns. It is empty while the first reading of some files is unfinished."""
     files: int = 0
     visited: int = 0
     directories: dict[str, list[str]] = {}  # noqa: RUF012  # Never modified.
     """The signature of each directory, and that of its program files."""
+    buckets: dict[str, list[str]] = {}  # noqa: RUF012  # Never modified.
+    """The other files, divided by their names: their number, their digest, and that without the node's names."""
 
 
 class SoftwareDigests:
     """The digests of one pass."""
 
-    def __init__(self, directory: Path, clock: Callable[[], float]) -> None:
+    def __init__(self, directory: Path, clock: Callable[[], float], identities: tuple[str, ...] = ()) -> None:
         self.is_unfinished = False
         """Whether the pass has run out of time."""
-        self._directory, self._clock = directory, clock
+        self._directory, self._clock, self._digester = directory, clock, Digester(b"", identities)
         self._remaining, self._spare_entries = PASS_SECONDS, SPARE_ENTRIES
         self._used: set[str] = set()
 
@@ -64,16 +69,16 @@ class SoftwareDigests:
         """Return the summary of the software at a real path, or None if this pass cannot finish it."""
         scope = os.path.dirname(path) if path.endswith(DIST_INFO) else path
         excluded = frozenset(item for item in excluded if item.startswith(f"{scope}/"))
-        file = self._directory / _hash(path, *sorted(excluded))
+        file = self._directory / _hash(path, *sorted(excluded), *self._digester.identities)
         self._used.add(file.name)
         summary, rest = _load(file)
-        if summary.visited <= self._spare_entries:
+        if self._remaining > 0 and summary.visited <= self._spare_entries:
             self._spare_entries -= summary.visited
         elif summary.digest and not self._is_sweep_due(file, summary) and not _has_changed(summary, excluded):
             return summary
         started = self._clock()
         try:
-            return self._sweep(path, excluded, file, summary, json.loads(rest), started + self._remaining)
+            return self._sweep(path, excluded, file, summary, json.loads(rest))
         finally:
             self._remaining -= abs(self._clock() - started)
 
@@ -86,19 +91,16 @@ class SoftwareDigests:
     def _is_sweep_due(self, file: Path, summary: Summary) -> bool:
         interval = max(SWEEP_SECONDS, summary.visited / ENTRIES_PER_SECOND)
         with suppress(OSError):
-            return abs(self._clock() - file.stat().st_mtime) >= interval
+            return self._remaining > 0 and abs(self._clock() - file.stat().st_mtime) >= interval
         return True
 
     def _sweep(
-        self, path: str, excluded: Collection[str], file: Path, old: Summary, known: dict[str, str], deadline: float
+        self, path: str, excluded: Collection[str], file: Path, old: Summary, known: dict[str, str]
     ) -> Summary | None:
         files, directories, visited = list[ProgramFile](), dict[str, list[str]](), 0
         is_tree = os.path.isdir(path)
         for top in [path] if is_tree else listing.find_metadata(path):
             for directory, contents in listing.walk(top, excluded):
-                if self._clock() > deadline:
-                    self.is_unfinished = True
-                    return None
                 directories[directory] = [_sign_path(directory), _sign_contents(contents)]
                 files += contents.files
                 visited += contents.visited
@@ -106,6 +108,8 @@ class SoftwareDigests:
             files = listing.list_files(path, excluded)
             visited = len(files) + 1
         hashes, total, is_complete = dict[str, str](), hashlib.sha256(), True
+        # A walk cannot be resumed, so the time limit applies only to the reading of files.
+        deadline, loose = self._clock() + self._remaining, dict[str, list[tuple[str, str]]]()
         start = len(path if is_tree else os.path.dirname(path))
         for item in files:
             name, signature = item.path[start:], _sign(item.info)
@@ -114,12 +118,21 @@ class SoftwareDigests:
                 if self._clock() > deadline:
                     is_complete = False
                     continue
-                digest = _hash_file(item)
+                digest = f"{_hash_file(item)} {listing.describe_script(item, self._digester).get('portable', '')}"
             hashes[name] = f"{signature}={digest}"
-            if not name.endswith(_BOOKKEEPING):
-                total.update(os.fsencode(f"{name}\0{digest}\0{item.info.st_mode & stat.S_IXUSR}\0"))
+            exact, _, portable = digest.partition(" ")
+            prefix = f"{name}\0{item.info.st_mode & stat.S_IXUSR}\0"
+            if not listing.is_installed(path, item.path):
+                bucket = str(zlib.crc32(os.fsencode(name)) % BUCKETS)
+                loose.setdefault(bucket, []).append((prefix + exact, prefix + (portable or exact)))
+            elif not name.endswith(_BOOKKEEPING):
+                total.update(os.fsencode(f"{prefix}{exact}\0"))
         count = sum(not name.endswith(_BOOKKEEPING) for name in hashes)
-        summary = Summary(total.hexdigest() if is_complete else "", count, visited, directories)
+        buckets = {
+            bucket: [str(len(rows)), *(_hash(*column) for column in zip(*rows, strict=True))]
+            for bucket, rows in loose.items()
+        }
+        summary = Summary(total.hexdigest() if is_complete else "", count, visited, directories, buckets)
         self._save(file, None if (summary, hashes) == (old, known) else (summary, hashes))
         self.is_unfinished |= not is_complete
         return summary if is_complete else None

@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from hasys.comparison.config_text import Digester, significant_lines
 from hasys.util.files import read_or_empty
 
 MAX_ENTRIES = 200_000
@@ -25,12 +26,17 @@ DIST_INFO = ".dist-info"
 ALTERNATIVES = "/etc/alternatives/"
 TRANSIENT_NAME = re.compile(r"__pycache__|lost\+found|.*\.(pid|out|log([.-][\d-]+)?(\.gz)?|(dpkg|ucf)-\w+|quarantine)")
 DATA_DIRECTORIES = frozenset(("log", "logs", "tmp", "temp", "work", "cache", "data", "var", "uploads"))
-LIBRARY_DIRECTORIES = frozenset(("node_modules", "site-packages", "dist-packages", "vendor"))
+LIBRARY_DIRECTORIES = frozenset(("node_modules", "site-packages", "dist-packages"))
 """An installer fills these directories, so every file in them is a part of the program."""
 _CODE_SUFFIXES = frozenset((
     "py", "pyz", "sh", "pl", "pm", "rb", "php", "phar", "js", "mjs", "cjs", "wasm", "node", "jar", "war", "ear",
     "class", "jsp", "so", "dll", "lua", "beam",
 ))  # fmt: skip
+MODULE_DIRECTORY = re.compile(r"lib(s|32|64|exec)?|plugins|modules|ext")
+MAX_SCRIPT_BYTES = 64 << 10
+"""The size up to which a script may differ by the name of its node."""
+_SCRIPT_SUFFIXES = (".sh", ".py", ".php", ".js", ".mjs", ".cjs", ".rb", ".pl", ".lua")
+_OWN_LIBRARY = re.compile(r"/(node_modules|lib(64)?/python[\d.]{1,8}/site-packages)/")
 _LOCAL_NAMES = frozenset((".git", ".ssh", ".cache", ".npm", ".package-lock.json"))
 
 
@@ -58,6 +64,24 @@ def is_code(name: str) -> bool:
     return ("." in name and name.rpartition(".")[2] in _CODE_SUFFIXES) or ".so." in name or name == "package.json"
 
 
+def is_installed(root: str, path: str) -> bool:
+    """Return whether a file lies where only an installer writes, and where a file too many changes the program."""
+    if is_in_library(root) or _OWN_LIBRARY.match(path, len(root)):
+        return True
+    directory = os.path.dirname(path)
+    is_near = root in (directory, os.path.dirname(directory))
+    return path.endswith(".jar") and is_near and bool(MODULE_DIRECTORY.fullmatch(os.path.basename(directory)))
+
+
+def describe_script(file: ProgramFile, digester: Digester) -> dict[str, str]:
+    """Return the digests of a script that may hold the settings of its node. Other files have none."""
+    is_small = stat.S_ISREG(file.info.st_mode) and file.info.st_size <= MAX_SCRIPT_BYTES
+    if not (is_small and file.path.endswith(_SCRIPT_SUFFIXES)) or is_in_library(file.path):
+        return {}
+    text = read_or_empty(Path(file.path), MAX_SCRIPT_BYTES).decode("latin-1")
+    return digester.describe_lines("", significant_lines(text))
+
+
 def is_ignored(name: str) -> bool:
     """Return whether an entry differs between nodes that have the same program."""
     return name in _LOCAL_NAMES or "hasys" in name or bool(TRANSIENT_NAME.fullmatch(name))
@@ -66,10 +90,10 @@ def is_ignored(name: str) -> bool:
 def read_directory(directory: str, excluded: Collection[str]) -> Contents:
     """Return the program files and subdirectories, sorted. The ``excluded`` paths are not even accessed.
 
-    Outside a library, a program's data can lie beside its code, so only code and executables count.
+    Outside a library, a program's data can lie beside its code, so only code and the executables in bin count.
     """
     files, directories, entries = list[ProgramFile](), list[str](), list[os.DirEntry[str]]()
-    is_library, is_bin = is_in_library(directory), directory.endswith(("/bin", "/sbin"))
+    is_library, is_bin = is_in_library(directory), directory.endswith(("/bin", "/sbin", "/libexec"))
     with suppress(OSError), os.scandir(directory) as iterator:
         entries = [entry for entry, _ in zip(iterator, range(MAX_ENTRIES), strict=False)]
     for entry in sorted(entries, key=lambda entry: entry.name):
@@ -79,10 +103,10 @@ def read_directory(directory: str, excluded: Collection[str]) -> Contents:
         try:
             if entry.is_dir(follow_symlinks=False):
                 directories += [path] if is_library or name not in DATA_DIRECTORIES else []
-            elif (is_certain := is_library or is_code(name)) or is_bin or "." not in name:
+            elif (is_certain := is_library or is_code(name)) or is_bin:
                 info = entry.stat(follow_symlinks=False)
                 if stat.S_ISLNK(info.st_mode):
-                    is_program = (is_certain or is_bin) and not os.readlink(path).startswith(ALTERNATIVES)
+                    is_program = not os.readlink(path).startswith(ALTERNATIVES)
                 else:
                     is_program = stat.S_ISREG(info.st_mode) and (is_certain or bool(info.st_mode & stat.S_IXUSR))
                 files += [ProgramFile(path, info)] if is_program else []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import hasys
 from hasys.comparison.config_text import find_paths
@@ -32,18 +32,23 @@ _NO_PROJECT = re.compile(
     r"/(opt|srv|home(/[^/]+)?|s?bin|(etc|lib|snap)(/.*)?|usr(/local(/(etc|share|libexec))?|/(?!local/).*)?|.*/\.local)"
 )
 _EDITABLE_INSTALLATION = re.compile(r".*\.(pth|egg-link)|__editable__.*\.py")
+_REQUIREMENT = re.compile(r"Requires-Dist: ([\w.-]{1,200})")
+_WORD = re.compile(r"[\w-]{1,200}")
 _PACKAGE_NAME = re.compile(r'"((?:@[\w.-]{1,214}/)?[\w.-]{1,214})"[ \t]*:')
 
 
 class SoftwareSearch:
-    """Yields the paths that name software, as :mod:`hasys.comparison.software.listing` defines them."""
+    """Yields the paths that name software, as :mod:`hasys.comparison.software.listing` defines them.
+
+    Each comes with whether the program is known to need it. Its neighbors can belong to other programs.
+    """
 
     def __init__(self, machine: Machine, packages: PackageDatabase) -> None:
         self._machine, self._packages = machine, packages
         prefixes = {sys.prefix, sys.base_prefix} - {"/usr", "/usr/local"}
         self._own_paths = [os.path.dirname(hasys.__file__), *prefixes]
 
-    def find_around(self, path: str) -> Iterator[str]:
+    def find_around(self, path: str) -> Iterator[tuple[str, bool]]:
         """Yield the software that has a file or a directory.
 
         The path counts both as it is named and as it resolves. The name shows a link such as ``current`` that leads
@@ -51,21 +56,26 @@ class SoftwareSearch:
         """
         location = self._machine.locate(path)
         is_packaged = location.is_file and bool(self._packages.owner_of(location.path))
+        seen = set[str]()
         for name in dict.fromkeys((path, location.path)):
             if is_packaged and name == location.path:
                 continue
             if root := self._find_root(name, is_directory=location.is_directory):
-                yield from self._split(root, name)
+                if (real := self._machine.locate(root).path) not in seen:  # Each node may name its release otherwise.
+                    seen.add(real)
+                    yield from self._split(root, name)
             elif location.is_file and not is_packaged and name != location.path and is_below(name, "/usr/local"):
-                yield name
+                yield name, True
 
     def is_project(self, directory: str) -> bool:
         return any(self._machine.locate(f"{directory}/{name}").is_file for name in _PROJECT_FILES)
 
-    def find_python_modules(self, interpreter: str, environment: Mapping[str, str], main: str = "") -> Iterator[str]:
+    def find_python_modules(
+        self, interpreter: str, environment: Mapping[str, str], main: str, texts: Iterable[str]
+    ) -> Iterator[tuple[str, bool]]:
         """Yield what pip has installed for an interpreter, unless a virtual environment hides it.
 
-        With ``main``, nothing counts unless pip has installed that module.
+        With ``main``, nothing counts unless pip has installed that module. ``texts`` name the modules in use.
         """
         settings = self._machine.read_text(f"{os.path.dirname(os.path.dirname(interpreter))}/pyvenv.cfg")
         if settings and not re.search(r"include-system-site-packages ?= ?true", settings):
@@ -74,8 +84,27 @@ class SoftwareSearch:
         prefixes = ("/usr/local", *([f"{home}/.local"] if (home := environment.get("HOME", ""))[:1] == "/" else []))
         sites = [f"{prefix}/{site.format(version)}" for prefix in prefixes for site in _PYTHON_SITES]
         if not main or any({main, f"{main}.py"}.intersection(self._machine.list_directory(site)) for site in sites):
+            words = {word for text in texts for word in _WORD.findall(text)}
             for site in sites:
-                yield from self.list_distributions(site)
+                yield from self._mark_needed(site, words)
+
+    def _mark_needed(self, site: str, words: set[str]) -> Iterator[tuple[str, bool]]:
+        """Yield the parts of a shared directory. Needed are those that the words name, and what they require."""
+        machine, real = self._machine, self._machine.locate(site).path
+        names = (name for name in machine.list_directory(site) if name.endswith(DIST_INFO))
+        metadata = {listing.name_distribution(name): f"{real}/{name}" for name in names}
+        modules = {*words, *(f"{word}.py" for word in words)}
+        pending = [name for name, path in metadata.items() if not modules.isdisjoint(self._list_modules(path))]
+        pending += metadata.keys() & map(_name_project, words)
+        needed = set[str]()
+        while pending:
+            if (name := pending.pop()) in metadata and name not in needed:
+                needed.add(name)
+                lines = machine.read_text(f"{metadata[name]}/METADATA").splitlines()
+                matches = (_REQUIREMENT.match(line) for line in lines if "extra ==" not in line)
+                pending += (_name_project(match[1]) for match in matches if match)
+        for path in self.list_distributions(site):
+            yield path, (name := os.path.basename(path)) in needed or name in modules
 
     def list_distributions(self, site: str) -> Iterator[str]:
         """Yield the distributions in a shared directory of Python, and the modules that belong to none."""
@@ -85,8 +114,8 @@ class SoftwareSearch:
             return
         parts, claimed = set[str](), set[str]()
         for name in (name for name in names if name.endswith(DIST_INFO)):
-            if (record := machine.locate(f"{real}/{name}/RECORD")).is_file:
-                claimed |= machine.derive("modules", record.path, lambda: self._read_modules(record.path))
+            if machine.locate(f"{real}/{name}/RECORD").is_file:
+                claimed |= self._list_modules(f"{real}/{name}")
                 parts.add(listing.name_distribution(name))
         parts.update(name for name in names if name not in claimed and not name.endswith(DIST_INFO))
         yield from [f"{site}/{name}" for name in sorted(parts) if not listing.is_ignored(name)][:MAX_PARTS]
@@ -99,6 +128,11 @@ class SoftwareSearch:
             f"{scope}/{name}" for scope in scopes for name in self._machine.list_directory(f"{directory}/{scope}")
         )
         return [*(name for name in names if name not in scopes), *scoped][:MAX_PARTS]
+
+    def _list_modules(self, metadata: str) -> frozenset[str]:
+        if not (record := self._machine.locate(f"{metadata}/RECORD")).is_file:
+            return frozenset()
+        return self._machine.derive("modules", record.path, lambda: self._read_modules(record.path))
 
     def _read_modules(self, record: str) -> frozenset[str]:
         names = listing.parse_record(self._machine.read_bytes(record, listing.MAX_RECORD_BYTES))
@@ -127,26 +161,26 @@ class SoftwareSearch:
         has_programs = [self._machine.locate(f"{directory}/bin").is_directory for directory in (root, inner)]
         return inner if inner and has_programs == [False, True] else root
 
-    def _split(self, root: str, path: str) -> Iterator[str]:
+    def _split(self, root: str, path: str) -> Iterator[tuple[str, bool]]:
         machine, location = self._machine, self._machine.locate(root)
         if _PYTHON_SITE.fullmatch(root) and is_below(root, "/usr/local", "/home", "/root"):
-            yield from self.list_distributions(root)
+            yield from self._mark_needed(root, set(_WORD.findall(path.removeprefix(root))[:1]))
         elif not self._is_unpackaged_directory(root):
             return
         elif package := _NPM_PACKAGE.fullmatch(root):
-            yield root
-            yield from self._find_npm_relatives(package[1], package[2])
+            yield from ((item, True) for item in (root, *self._find_npm_relatives(package[1], package[2])))
         elif self.is_project(root):
-            yield root
-            yield from self._find_editable_sources(root)
+            yield from ((item, True) for item in (root, *self._find_editable_sources(root)))
         else:
             # Other programs can live here too. What only a Standby has must count neither as a fault nor as a leftover.
             for name in machine.list_directory(root)[:MAX_PARTS]:
                 part = machine.locate(f"{root}/{name}")
                 is_inside = part.is_directory and part.path == f"{location.path}/{name}"
                 is_part = is_inside and name not in DATA_DIRECTORIES and not listing.is_ignored(name)
-                if is_part or is_below(path, f"{root}/{name}"):
-                    yield f"{root}/{name}"
+                if is_below(path, f"{root}/{name}"):
+                    yield f"{root}/{name}", True
+                elif is_part:
+                    yield f"{root}/{name}", name in ("bin", "sbin") or bool(listing.MODULE_DIRECTORY.fullmatch(name))
 
     def _is_unpackaged_directory(self, path: str) -> bool:
         """Return False also for the directories of hasys, whose version differs during an upgrade of the cluster."""
@@ -173,3 +207,7 @@ class SoftwareSearch:
                     root = root if root and self.is_project(root) else path
                     if root != environment and not _NO_PROJECT.fullmatch(root) and self._is_unpackaged_directory(root):
                         yield root
+
+
+def _name_project(name: str) -> str:
+    return listing.name_distribution(name.replace("-", "_"))

@@ -10,6 +10,8 @@ import pytest
 
 from hasys.comparison.collector import GroupRequest
 from hasys.comparison.coverage import GroupState
+from hasys.comparison.examination import References
+from hasys.comparison.local_servers import find_endpoints
 from hasys.comparison.requirements import Requirements
 from hasys.comparison.software import digests, listing
 from hasys.comparison.software.digests import SoftwareDigests
@@ -36,6 +38,9 @@ SOFTWARE = {
     "/usr/local/bin/meter": "#!/usr/bin/env python3\nimport meter\n",
     f"{SITE}/meter/core.py": "1",
     f"{SITE}/Meter-1.0.dist-info/RECORD": "meter/core.py,,\nMeter-1.0.dist-info/RECORD,,\n../../../bin/meter,,\n",
+    f"{SITE}/Meter-1.0.dist-info/METADATA": "Requires-Dist: Py-Serial>=3\nRequires-Dist: glances; extra == 'top'",
+    f"{SITE}/serial.py": "1",
+    f"{SITE}/py_serial-3.dist-info/RECORD": "serial.py,,",
     f"{SITE}/loose.py": "1",
     "/opt/gw/venv/pyvenv.cfg": "include-system-site-packages = false",
     "/opt/gw/venv/bin/python": "-> /usr/bin/python3",
@@ -89,7 +94,8 @@ def create_pair(root: Path, unit: str) -> tuple[Node, Node]:
         (f"Environment=NODE_PATH={NPM}\nExecStart=node", f"{NPM}/other/index.js", f"{NPM}/other"),
         ("WorkingDirectory=/data/web\nExecStart=node .", "/data/web/src/server.js", "/data/web"),
         ("ExecStart=/usr/local/bin/meter", f"{SITE}/meter/core.py", f"{SITE}/meter.dist-info"),
-        ("ExecStart=/usr/bin/python3 -m meter.core", f"{SITE}/loose.py", f"{SITE}/loose.py"),
+        ("ExecStart=/usr/bin/python3 -m meter.core", f"{SITE}/serial.py", f"{SITE}/py_serial.dist-info"),
+        ("ExecStart=/usr/bin/python3 -m loose", f"{SITE}/loose.py", f"{SITE}/loose.py"),
         ("ExecStart=/opt/gw/venv/bin/python -m gw", f"{VENV}/gw.py", "/opt/gw/venv"),
         ("Environment=PATH=/opt/gw/venv/bin\nExecStart=/usr/bin/env python -m gw", f"{VENV}/gw.py", "/opt/gw/venv"),
         ("ExecStart=/opt/gw/venv/bin/python -m local", "/home/kim/local/src/local.py", "/home/kim/local/src"),
@@ -107,7 +113,8 @@ def test_change_is_breaking_however_the_unit_reaches_the_program(
     assert compare(n1, n2) == {}
     n1.write(file, "2")
     ((found, message),) = compare(n1, n2).items()
-    assert (found, message.startswith("notable")) == (f"software:{key}", False)
+    assert found in (f"software:{key}", f"file:{file}")
+    assert not message.startswith("notable")
 
 
 @pytest.mark.parametrize(
@@ -121,7 +128,7 @@ def test_change_is_breaking_however_the_unit_reaches_the_program(
         ("ExecStart=/opt/gw/venv/bin/python -m gw", f"{SITE}/meter/core.py"),
         ("ExecStart=java -jar /opt/erp/erp.jar", "/opt/erp/lib/state.db"),
         ("ExecStart=java -jar /opt/erp/erp.jar", "/opt/erp/data/upload.js"),
-        ("ExecStart=/opt/acme/mes/bin/mes", "/opt/acme/other/lib/a.jar"),
+        ("ExecStart=/opt/acme/mes/bin/mes", "/opt/acme/other/lib/a.class"),
     ],
 )
 def test_data_and_other_software_make_no_difference(tmp_path: Path, unit: str, file: str) -> None:
@@ -148,7 +155,72 @@ def test_differences_name_versions_and_leftovers(tmp_path: Path) -> None:
 def test_link_to_another_release_differs_although_both_nodes_have_both(tmp_path: Path) -> None:
     n1, n2 = create_pair(tmp_path, "ExecStart=/opt/shop/bin/run")
     install(n1, {"/opt/shop": "-> shop-2"})
-    assert compare(n1, n2) == {"software:/opt/shop/lib": "the content differs"}
+    assert compare(n1, n2) == {"file:/opt/shop/lib/a.jar": "the content differs"}
+
+
+@pytest.mark.parametrize(
+    ("unit", "file"),
+    [
+        ("ExecStart=/opt/acme/mes/bin/mes", "/opt/acme/mes/bin/setenv.sh"),
+        ("WorkingDirectory=/data/web\nExecStart=node .", "/data/web/src/settings.js"),
+    ],
+)
+def test_script_may_name_its_own_node_or_the_same_node_everywhere(tmp_path: Path, unit: str, file: str) -> None:
+    nodes = create_pair(tmp_path, unit)
+    for node in nodes:
+        node.write(file, f"route={node.name}")
+        node.write(f"{os.path.dirname(file)}/peers.js", "first=n1")
+    assert compare(*nodes) == {}
+
+
+def test_file_with_its_own_key_is_reported_only_there_so_that_an_acceptance_holds(tmp_path: Path) -> None:
+    n1, n2 = create_pair(tmp_path, "ExecStart=/opt/acme/mes/bin/mes")
+    n1.write("/opt/acme/mes/bin/setenv.sh", "heap=8g")
+    n2.write("/opt/acme/mes/bin/setenv.sh", "heap=4g")
+    assert list(compare(n1, n2)) == ["file:/opt/acme/mes/bin/setenv.sh"]
+
+
+def test_additional_script_that_a_repair_keeps_is_notable_and_hides_no_change(tmp_path: Path) -> None:
+    n1, n2 = create_pair(tmp_path, "WorkingDirectory=/data/web\nExecStart=node .")
+    n2.write("/data/web/backup.sh", "1")
+    assert compare(n1, n2) == {"software:/data/web": "notable: other program files: 3 on n2, 2 on n1"}
+    assert compare(n2, n1) == {"software:/data/web": "other program files: 2 on n1, 3 on n2"}
+    n1.write("/data/web/src/server.js", "2")
+    assert compare(n1, n2) == {"software:/data/web": "other program files: 3 on n2, 2 on n1"}
+
+
+@pytest.mark.parametrize(
+    ("unit", "files"),
+    [
+        ("ExecStart=/data/tool/bin/tool", {"/data/tool/backup/2026/a.jar": "1"}),
+        ("ExecStart=meter", {f"{SITE}/glances.py": "1", f"{SITE}/glances-1.dist-info/RECORD": "glances.py,,"}),
+    ],
+)
+def test_neighbor_that_only_the_active_has_is_notable(tmp_path: Path, unit: str, files: dict[str, str]) -> None:
+    n1, n2 = create_pair(tmp_path, unit)
+    install(n1, files)
+    assert list(compare(n1, n2).values()) == ["notable: missing on n2"]
+
+
+def test_distribution_whose_extension_is_loaded_is_needed(tmp_path: Path) -> None:
+    n1, n2 = nodes = create_pair(tmp_path, "")
+    for node in nodes:
+        files = {f"{SITE}/fast/a.py": node.name, f"{SITE}/fast/a.so": "1"}
+        install(node, files | {f"{SITE}/fast-1.dist-info/RECORD": "fast/a.py,,\nfast/a.so,,"})
+    differences = compare(n1, n2, run_process(n1, f"{SITE}/fast/a.so"))
+    assert differences[f"software:{SITE}/fast.dist-info"] == "the content differs"
+
+
+def test_equal_releases_may_have_different_names(tmp_path: Path) -> None:
+    n1, n2 = create_pair(tmp_path, "ExecStart=/opt/shop/bin/run")
+    (n2.root / "opt/shop-1").rename(n2.root / "opt/shop-20260102")
+    install(n2, {"/opt/shop": "-> shop-20260102"})
+    assert compare(n1, n2) == {}
+
+
+def test_implied_port_does_not_tie_a_protected_group_to_another_service() -> None:
+    lines = References.of(["ServerName http://localhost"]).endpoint_lines
+    assert 80 not in [endpoint for line in lines for endpoint in find_endpoints(line)]
 
 
 def test_running_process_shows_where_a_wrapper_has_led(tmp_path: Path) -> None:
@@ -157,7 +229,7 @@ def test_running_process_shows_where_a_wrapper_has_led(tmp_path: Path) -> None:
     n1.write("/proc/7/cmdline", "java\0-jar\0erp.jar\0")
     (n1.root / "proc/7/cwd").symlink_to("/opt/erp")
     n1.write("/opt/erp/lib/driver.jar", "2")
-    assert "software:/opt/erp/lib" in compare(n1, n2, requirements)
+    assert "file:/opt/erp/lib/driver.jar" in compare(n1, n2, requirements)
 
 
 def test_replicated_and_local_paths_are_left_out(tmp_path: Path) -> None:
@@ -182,14 +254,15 @@ class Tree:
     """A tree that is too large to be swept in every pass, with a clock and a count of the work."""
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.path = write(root / "app", {f"{directory}/{n}.js": "1" for directory in "abc" for n in range(4)})
-        self.now, self.read_seconds = 1000.0, 0.0
+        self.path = write(root / "node_modules", {f"{directory}/{n}.js": "1" for directory in "abc" for n in range(4)})
+        self.now, self.read_seconds, self.list_seconds = 1000.0, 0.0, 0.0
         self.listed: list[str] = []
         self.read: list[str] = []
         read_directory, hash_file = listing.read_directory, digests._hash_file
 
         def note_listing(path: str, excluded: frozenset[str]) -> listing.Contents:
             self.listed.append(path)
+            self.now += self.list_seconds
             return read_directory(path, excluded)
 
         def note_reading(file: listing.ProgramFile) -> str:
@@ -220,7 +293,7 @@ def test_unchanged_tree_costs_no_access_to_its_files(tmp_path: Path, monkeypatch
     tree = Tree(tmp_path, monkeypatch)
     first = tree.summarize()
     assert (tree.summarize(), tree.listed, tree.read) == (first, [], [])
-    tree.change("a/state.db")
+    tree.change("a/debug.log")
     assert (tree.summarize(), tree.listed, tree.read) == (first, [f"{tree.path}/a"], [])
     tree.change("b/new.js")
     assert (tree.summarize() != first, tree.read) == (True, ["b/new.js"])
@@ -239,6 +312,17 @@ def test_slow_disk_is_read_over_several_passes(tmp_path: Path, monkeypatch: pyte
     tree.read_seconds = digests.PASS_SECONDS / 4
     results = [(tree.summarize(), len(tree.read)) for _ in range(3)]
     assert results == [(None, 5), (None, 5), (Tree(tmp_path / "fast", monkeypatch).summarize(), 2)]
+
+
+def test_walk_that_outlasts_a_pass_finishes_and_hides_no_other_program(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tree, small = Tree(tmp_path, monkeypatch), str(write(tmp_path / "small", {"a.js": "1"}))
+    known = SoftwareDigests(tmp_path / "cache", lambda: tree.now).summarize(small, ())
+    tree.list_seconds = digests.PASS_SECONDS
+    slow = SoftwareDigests(tmp_path / "cache", lambda: tree.now)
+    assert slow.summarize(str(tree.path), ()) is not None
+    assert (slow.summarize(small, ()), slow.is_unfinished) == (known, False)
 
 
 def test_pipes_loops_and_paths_that_leave_the_directory_are_not_followed(tmp_path: Path) -> None:
