@@ -19,9 +19,13 @@ class Source(Channel):
 
     def __init__(self, root: Path, *excluded: Path, **fields: Any) -> None:
         survey = FileSurvey(open_files("n1", *excluded), NO_PACKAGES)
-        survey.add_tree(str(root))
+        if not fields.keys() & {"programs", "optional"}:
+            survey.add_tree(str(root))
+        for path in fields.pop("optional", ()):
+            survey.add_other_software(path)
         for path in fields.get("programs", ()):
             survey.add_software(path)
+        fields["optional"] = tuple(survey.optional)
         entries = tuple(entry for _, entry in sorted(survey.entries.items()))
         self.blueprint = Blueprint.decode(Blueprint(Needs("web", "n1"), entries=entries, **fields).encode())
         self.contents = {entry.path: Path(entry.path).read_bytes() for entry in entries if entry.type == "file"}

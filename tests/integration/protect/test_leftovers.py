@@ -34,15 +34,15 @@ def digest(path: Path, cache: Path) -> str:
 
 
 async def test_old_modules_go_to_the_quarantine_and_data_stays(tmp_path: Path) -> None:
-    new = {"main.js": "2", "node_modules/a/index.js": "2", "node_modules/a/ci.yml": "node_name: x"}
+    new = {"main.js": "2", "lib/a-2.jar": "2", "node_modules/a/index.js": "2", "node_modules/a/ci.yml": "node_name: x"}
     root = write(tmp_path / "app", new)
     expected, source = digest(root, tmp_path / "cache"), Source(root, programs=(str(root),))
-    old = {"main.js": "1", "old.js": "1", "plugin/a.js": "1", "node_modules/a/ci.yml": "node_name: y"}
+    old = {"main.js": "1", "lib/a-1.jar": "1", "node_modules/a/ci.yml": "node_name: y"}
     old |= {"node_modules/a/node_modules/b/README": "1", "node_modules/a/node_modules/b/lib/index.js": "1"}
     data = {"records.db": "x", "plugin/records.db": "x", "uploads/a.js": "x", "server.log": "x"}
     write(root, old | data)
     plan = source.plan()
-    assert plan.removed == [f"{root}/{name}" for name in ("old.js", "node_modules/a/node_modules", "plugin/a.js")]
+    assert plan.removed == [f"{root}/{name}" for name in ("lib/a-1.jar", "node_modules/a/node_modules")]
     sources = {path[1:]: Path(path) for path in (*plan.replaced, *plan.removed)}
     entry = Quarantine(tmp_path / "index").copy(
         Origin("Group", "web", "web", str(root), ""), sources, tmp_path / "kept"
@@ -72,18 +72,46 @@ async def test_distribution_is_replaced_and_its_neighbors_stay(tmp_path: Path) -
 
 
 def test_program_of_another_service_or_job_stays(tmp_path: Path) -> None:
-    root = write(tmp_path / "shared", {"bin/run.sh": ""})
+    root = write(tmp_path / "shared", {"lib/new.jar": "", "plugins/new.jar": ""})
     source = Source(root, programs=(str(root),))
     source.blueprint = replace(source.blueprint, needs=Needs("web", "n1", units=("web.service",)))
-    write(root, dict.fromkeys(("bin/backup.sh", "bin/old.sh", "report/bin/start.sh", "report/lib/a.jar"), ""))
-    starters = {
-        "crontab": "bin/backup.sh",
-        "units/report.service": "report/bin/start.sh",
-        "units/web.service": "bin/old.sh",
-    }
+    write(root, dict.fromkeys(("lib/backup.jar", "lib/its-driver.jar", "plugins/old.jar"), ""))
+    starters = {"crontab": "lib/backup.jar", "units/web.service": "plugins/old.jar"}
     write(tmp_path, {name: f"run={root}/{path}\n" for name, path in starters.items()})
     plan = source.plan()
-    assert (plan.removed, plan.kept) == ([f"{root}/bin/old.sh"], [f"{root}/bin/backup.sh", f"{root}/report"])
+    assert plan.removed == [f"{root}/plugins/old.jar"]
+    assert plan.kept == [f"{root}/lib/backup.jar", f"{root}/lib/its-driver.jar"]
+
+
+def test_files_that_no_installer_owns_are_never_removed(tmp_path: Path) -> None:
+    root = write(tmp_path / "app", {"bin/run.sh": "", "backups/new.jar": ""})
+    source = Source(root, programs=(str(root),))
+    names = ("bin/report.py", "storage/vendor/invoice.pdf", "store/blob", "backups/old.jar", "releases/5/lib/a.jar")
+    write(root, dict.fromkeys(("bin/run.sh", "releases/5/node_modules/a/index.js", *names), ""))
+    (root / "store/blob").chmod(0o744)
+    assert source.plan().removed == []
+
+
+async def test_data_and_adapted_scripts_that_both_nodes_have_are_not_replaced(tmp_path: Path) -> None:
+    data = ("data/app.db", "uploads/a.js", ".git/HEAD", "records.db", "src/cache/a", "store/blob")
+    only_there = ("data/other.db", ".git/ORIG_HEAD", "records.db-wal", "src/cache/b")
+    program = {"main.js": "2", "views/new.html": "2", "views/data/countries.json": "2"}
+    root = write(tmp_path / "web", dict.fromkeys((*data, *only_there), "old") | program | {"env.sh": "route=n1"})
+    (root / "store/blob").chmod(0o744)
+    source = Source(root, programs=(str(root),))
+    write(root, (own := dict.fromkeys(data, "current") | {"env.sh": "route=n2"}) | {"main.js": "1"})
+    await copy_files(source.plan(), source, print)
+    assert read_tree(root) == own | program
+
+
+async def test_other_distribution_is_copied_only_if_it_is_missing(tmp_path: Path) -> None:
+    missing = describe_distribution("b-1", "ns/b.py")
+    site = write(tmp_path / "dist-packages", describe_distribution("a-1", "ns/a.py", "ns/old/a.py") | missing)
+    source = Source(site, optional=(f"{site}/a.dist-info", f"{site}/b.dist-info"))
+    write(site, own := describe_distribution("a-2", "ns/a.py", "ns/new.py"))
+    await copy_files(source.plan(), source, print)
+    assert read_tree(site) == own | missing
+    assert not {"a-1.dist-info", "old"} & {path.name for path in site.rglob("*")}
 
 
 async def test_other_global_package_is_copied_only_if_it_is_missing(tmp_path: Path) -> None:
@@ -95,7 +123,7 @@ async def test_other_global_package_is_copied_only_if_it_is_missing(tmp_path: Pa
 
 
 def test_plan_counts_the_many_files_of_a_program(tmp_path: Path) -> None:
-    root = write(tmp_path / "app", {"main.js": ""})
+    root = write(tmp_path / "node_modules/app", {"main.js": ""})
     source = Source(root, programs=(str(root),))
     write(root, dict.fromkeys(("main.js", *(f"{number}.js" for number in range(30))), ""))
     assert any(f"{root}/... (30)" in step for step in source.plan().describe())

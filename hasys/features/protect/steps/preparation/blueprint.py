@@ -134,9 +134,9 @@ class Blueprint:
     mirrored: tuple[str, ...] = ()
     """The configuration directories in which an additional file changes the service."""
     programs: tuple[str, ...] = ()
-    """The real paths that name unpackaged software, in which an additional program file is a leftover."""
+    """The real paths that name unpackaged software, in which an installer's additional file is a leftover."""
     optional: tuple[str, ...] = ()
-    """The directories of other software that the group may use. A node that has one keeps its own version."""
+    """Other software that the group may use, and directories of data. A node that has one keeps its own version."""
     alternatives: Mapping[str, str] = field(default_factory=dict)
     settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """The comparison's facts about the machine, such as its locales, by key."""

@@ -17,7 +17,7 @@ from hasys.comparison.config_text import Digester
 from hasys.comparison.examination import Examiner
 from hasys.comparison.machine import Accounts, Machine, is_remote
 from hasys.comparison.packages import hash_file, open_database
-from hasys.comparison.software.listing import is_in_library
+from hasys.comparison.software.listing import ProgramFile, describe_script, is_in_library
 from hasys.config import NodeConfig
 from hasys.features.protect.steps.preparation.blueprint import ABSENT, DIRECTORY, FILE, LINK, Entry
 from hasys.model.protected_paths import check_replicable_file
@@ -94,7 +94,9 @@ class Files:
         is_setting = path.startswith(CONFIG_TREES) or path.endswith((".conf", ".env", ".ini", ".properties", ".yml"))
         is_setting &= path.startswith(CONFIG_TREES) or not is_in_library(path)  # There, every byte is compared.
         fact = self._examiner.examine(f"file:{path}", is_running=False) if is_setting else None
-        attributes = dict(fact.attributes) if fact else {}
+        attributes = (
+            dict(fact.attributes) if fact else describe_script(ProgramFile(path, info), self._examiner.digester)
+        )
         return entry._replace(size=info.st_size, modified_ns=info.st_mtime_ns, content=content, fact=attributes)
 
 

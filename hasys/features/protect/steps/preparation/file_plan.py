@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from hasys.comparison.software.listing import DIST_INFO, is_in_library
+from hasys.comparison.software.listing import DIST_INFO, find_metadata, is_in_library
 from hasys.config.state.quarantine import has_space
 from hasys.features.protect.steps.preparation.blueprint import (
     ABSENT,
@@ -100,6 +100,7 @@ def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_pac
     """Return what differs. ``new_packages`` are being installed, so their default configuration counts for nothing."""
     plan, versions = FilePlan(), {package.name: package.version for package in blueprint.software.packages}
     directories, fresh, optional = {"": ""}, set[str](), set(blueprint.optional)
+    installed = {path for path in optional if path.endswith(DIST_INFO) and find_metadata(path)}
     for entry in blueprint.entries:
         parent, _, name = entry.path.rpartition("/")
         if parent not in directories or name in ("", ".", ".."):
@@ -109,6 +110,8 @@ def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_pac
             continue
         current = Entry(path, ABSENT) if parent in fresh else files.describe(path)
         if entry.path in optional and current.type != ABSENT:
+            continue
+        if entry.root in installed and not (entry.type == current.type == DIRECTORY):
             continue
         is_relocated = (entry.type, current.type, current.user) == (DIRECTORY, LINK, "root") and os.path.isdir(path)
         if is_relocated and not is_in_library(parent):  # There, a link leads to another version.

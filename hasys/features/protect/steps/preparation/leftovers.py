@@ -36,6 +36,8 @@ class Leftovers:
             for path in programs
             if self._can_list(path)
             for file in listing.list_files(path, files.boundaries)
+            if listing.is_installed(path, file.path)
+            if listing.is_in_library(file.path) or os.path.dirname(file.path) in self._known
         )
         extra = [path for path in dict.fromkeys(found) if path not in self._known and path not in foreign]
         extra = [path for path in extra if not (files.is_off_limits(path) or self._inventory.owners_of(path))]
@@ -47,10 +49,15 @@ class Leftovers:
         )
 
     def spare_other_software(self, paths: Sequence[str]) -> list[str]:
-        """Return the paths without the programs that a unit or a job outside the group names, and their directories."""
+        """Return the paths without the programs that a unit or a job outside the group names, and those beside them."""
         removable = []
         for path in paths:
-            if path.startswith(CONFIG_TREES) or (top := self._find_unknown_top(path)) not in self._used:
+            top = self._find_unknown_top(path)
+            # A script can call its neighbors by a relative name.
+            is_beside = (
+                top == path and not listing.is_in_library(path) and os.path.dirname(path) in self._used_directories
+            )
+            if path.startswith(CONFIG_TREES) or not (top in self._used or is_beside):
                 removable.append(path)
             elif top not in self.kept:
                 self.kept.append(top)
@@ -69,7 +76,12 @@ class Leftovers:
         }
         # Other paths are not resolved, because their file system may hang.
         named |= {os.path.realpath(path) for path in named if path.startswith(("/usr/local/", "/opt/"))}
-        return set(map(self._find_unknown_top, named))
+        return {self._find_unknown_top(path) for path in named if path not in self._known}
+
+    @cached_property
+    def _used_directories(self) -> set[str]:
+        programs = (path for path in self._used if listing.is_code(os.path.basename(path)))
+        return set(map(os.path.dirname, programs))
 
     def _find_unknown_top(self, path: str) -> str:
         """Return the outermost directory around a path that the source lacks, or the path itself."""

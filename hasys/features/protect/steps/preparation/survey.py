@@ -109,7 +109,9 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
         entries=tuple(entry for _, entry in sorted(files.entries.items())),
         mirrored=tuple(mirrored),
         programs=tuple(sorted(files.programs)),
-        optional=tuple(sorted(files.optional - files.programs)),
+        optional=tuple(
+            sorted(path for path in files.optional if not any(is_within(item, path) for item in files.programs))
+        ),
         alternatives=files.alternatives,
         settings={key: dict(found.facts[key].attributes) for key in keys if machine_settings.is_setting(key)},
         databases=databases,
@@ -211,19 +213,18 @@ def _add_paths(files: FileSurvey, needs: Needs, names: _Names, machine: Machine)
 
 def _add_software(files: FileSurvey, paths: Iterable[str], search: SoftwareSearch) -> None:
     """Add the unpackaged programs, and the modules that their languages have for the whole machine."""
-    for path in paths:
-        files.add_software(path)
     for language in sorted({split_name(name)[0] for name in files.applications} & _LANGUAGE_TREES.keys()):
         for root in (root for pattern in _LANGUAGE_TREES[language] for root in sorted(glob.glob(pattern))):
             if language == "python":
                 for path in search.list_distributions(root):
-                    files.add_software(path)
+                    files.add_other_software(path)
             elif language == "nodejs":
                 for path in (f"{root}/{name}" for name in search.list_npm_packages(root)):
-                    files.add_tree(path)
-                    files.optional.add(path)
+                    files.add_other_software(path)
             elif glob.glob(f"{root}/*/*"):
                 files.add_tree(root)
+    for path in paths:  # These come last, so that they claim the directories that several distributions share.
+        files.add_software(path)
 
 
 def _describe_software(
