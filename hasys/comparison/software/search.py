@@ -32,7 +32,8 @@ _NO_PROJECT = re.compile(
     r"/(opt|srv|home(/[^/]+)?|s?bin|(etc|lib|snap)(/.*)?|usr(/local(/(etc|share|libexec))?|/(?!local/).*)?|.*/\.local)"
 )
 _EDITABLE_INSTALLATION = re.compile(r".*\.(pth|egg-link)|__editable__.*\.py")
-_REQUIREMENT = re.compile(r"Requires-Dist: ([\w.-]{1,200})")
+_REQUIREMENT = re.compile(r"Requires-Dist: ([\w.-]{1,200}+)(?!.{0,500}\bextra\b)")
+"""A line of METADATA with a dependency that is not optional."""
 _WORD = re.compile(r"[\w-]{1,200}")
 _PACKAGE_NAME = re.compile(r'"((?:@[\w.-]{1,214}/)?[\w.-]{1,214})"[ \t]*:')
 
@@ -101,8 +102,7 @@ class SoftwareSearch:
             if (name := pending.pop()) in metadata and name not in needed:
                 needed.add(name)
                 lines = machine.read_text(f"{metadata[name]}/METADATA").splitlines()
-                matches = (_REQUIREMENT.match(line) for line in lines if "extra ==" not in line)
-                pending += (_name_project(match[1]) for match in matches if match)
+                pending += (_name_project(match[1]) for match in map(_REQUIREMENT.match, lines) if match)
         for path in self.list_distributions(site):
             yield path, (name := os.path.basename(path)) in needed or name in modules
 
