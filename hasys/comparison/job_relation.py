@@ -72,7 +72,7 @@ def find_relation(machine: Machine, packages: PackageDatabase, job: LocalJob, sc
     usage = find_usage(machine, packages, job)
     if package and not job.units and "/run/systemd/system" in (job.text if job.line else machine.read_text(job.file)):
         return ""  # The package's timer does the work.
-    if _HASYS_COMMAND.search(usage.text):
+    if usage.findall(_HASYS_COMMAND):
         return ""  # The job knows about the cluster.
     if package and _is_housekeeping(job, usage, scope):
         return ""
@@ -120,7 +120,7 @@ def _is_housekeeping(job: LocalJob, usage: JobUsage, scope: JobScope) -> bool:
 def _find_unit(machine: Machine, job: LocalJob, usage: JobUsage, scope: JobScope) -> str:
     relations = ("Requires", "Requisite", "BindsTo", "Wants", "PartOf")
     words = {word for name in job.units for word in read_unit(machine, name).words(*relations)}
-    for arguments in re.findall(r"(?:\b(?:systemctl|service|invoke-rc\.d)\s|/etc/init\.d/)([^;|&\n]*)", usage.text):
+    for arguments in usage.findall(re.compile(r"(?:\b(?:systemctl|service|invoke-rc\.d)\s|/etc/init\.d/)([^;|&\n]*)")):
         words.update(f"{word.removesuffix('.service')}.service" for word in re.findall(r"\w[\w@.-]*", arguments))
     files = {file for word in words for file in read_unit(machine, word).files[:1] if "@" not in file}  # Aliases
     for unit in scope.units:
@@ -131,7 +131,7 @@ def _find_unit(machine: Machine, job: LocalJob, usage: JobUsage, scope: JobScope
 
 def _list_projects(machine: Machine, usage: JobUsage) -> Iterator[str]:
     """Yield the Compose projects that a job may name, directly or through one of their containers."""
-    words = re.findall(r"\w[\w.-]{0,255}", " ".join(re.findall(r"\bdocker\b.*", usage.text)))
+    words = re.findall(r"\w[\w.-]{0,255}", " ".join(usage.findall(re.compile(r"\bdocker\b.*"))))
     yield from (word[: end.start()] for word in words for end in re.finditer("[-_]|$", word))
     for container in machine.list_directory(_CONTAINERS_DIR) if words else ():
         with suppress(ValueError, LookupError, TypeError):
@@ -141,7 +141,7 @@ def _list_projects(machine: Machine, usage: JobUsage) -> Iterator[str]:
 
 
 def _find_path(usage: JobUsage, scope: JobScope, *, is_packaged: bool) -> str:
-    words = {*map(os.path.basename, usage.programs), *re.findall(r"(?m)^(?>.*?\bsnap\s).*\b(certbot)\.", usage.text)}
+    words = {*map(os.path.basename, usage.programs), *usage.findall(re.compile(r"(?m)^(?>.*?\bsnap\s).*\b(certbot)\."))}
     implied = [path for word, path in _IMPLIED_PATHS.items() if word in words]
     for directory in scope.directories:
         # The machine's own packages read other packages' configuration, and walk directories such as /home.
@@ -160,20 +160,19 @@ def _overlaps(pattern: str, directory: str) -> bool:
 
 
 def _find_client(usage: JobUsage, scope: JobScope, *, is_packaged: bool) -> str:
-    text = "\n".join(sorted(usage.programs)) if is_packaged else usage.text
+    programs = "\n".join(sorted(usage.programs))
     for server, clients in _CLIENTS.items():
         if any(re.match(server, unit) for unit in scope.units):
-            for match in re.finditer(
-                rf"(?:(?<![\w./-])|(?<=bin/))(?P<name>{clients})(?![\w./-])(?P<rest>[^;|&\n]*)", text
-            ):
-                host = _REMOTE_HOST.search(match["rest"])
+            pattern = re.compile(rf"(?:(?<![\w./-])|(?<=bin/))({clients})(?![\w./-])([^;|&\n]*)")
+            for name, *_, rest in pattern.findall(programs) if is_packaged else usage.findall(pattern):
+                host = _REMOTE_HOST.search(rest)
                 if host is None or _is_this_host(host[1]):
-                    return match["name"]
+                    return str(name)
     return _find_user(usage, scope)
 
 
 def _find_user(usage: JobUsage, scope: JobScope) -> str:
-    words = " ".join(re.findall(r"\b(?:su|sudo|runuser)\s[^;|&\n]*", usage.text)).split()
+    words = " ".join(usage.findall(re.compile(r"\b(?:su|sudo|runuser)\s[^;|&\n]*"))).split()
     return next((user for user in scope.users if user in words and user not in _SHARED_USERS), "")
 
 
@@ -193,7 +192,7 @@ def _find_program(machine: Machine, packages: PackageDatabase, usage: JobUsage, 
 
 def _find_request(usage: JobUsage, scope: JobScope) -> str:
     ports = {*scope.ports, *((80, 443) if any(map(_WEB_SERVER.search, scope.units)) else ())}
-    for secure, host, port, path in _URL.findall(usage.text):
+    for secure, host, port, path in usage.findall(_URL):
         # The public name of the site is unknown, but a page such as wp-cron.php is hardly that of another server.
         if host and int(port or (443 if secure else 80)) in ports and (_is_this_host(host) or "cron" in path):
             return f"http{secure}://{host}"

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+from typing import Any
 
 from hasys.comparison.job_inventory import LocalJob, home_of
 from hasys.comparison.machine import Machine, is_below
@@ -37,17 +40,44 @@ _SETTINGS_FILE = re.compile(
 _UNCOMPARED = ("/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp", "/var/run", "/var/lock")  # noqa: S108
 
 
+class _Script:
+    """The words of a command or a script. All jobs that call a script share them."""
+
+    def __init__(self, raw: str, home: str, *, is_shell: bool) -> None:
+        text = self._text = _expand(raw, home)
+        self._matches: dict[re.Pattern[str], list[Any]] = {}
+        self.paths = _select_paths(_PATH.findall(text) + re.findall(r"\A#!\s*(/\S+)", raw))
+        commands = re.findall(r"\A#!\s*\S*/env\s+(\w\S*)", raw)
+        self.relative_paths: list[str] = []
+        if is_shell:
+            bases = _DIRECTORY.findall(text)[:3] or [home]
+            words = _RELATIVE_PATH.findall(text)[:MAX_PATHS]
+            self.relative_paths = [f"{base}/{word}" for word in words for base in bases]
+            commands += _list_commands(text)
+        self.commands = list(dict.fromkeys(commands))[:MAX_PATHS]
+        self.settings = set(_SETTINGS_FILE.findall(text) if is_shell else ())
+
+    def findall(self, pattern: re.Pattern[str]) -> list[Any]:
+        if pattern not in self._matches:
+            self._matches[pattern] = list(dict.fromkeys(pattern.findall(self._text)))
+        return self._matches[pattern]
+
+
 @dataclass(slots=True)
 class JobUsage:
     """The things that a job mentions."""
 
-    text: str = ""
-    """The command and the scripts, without comments."""
+    scripts: list[_Script] = field(default_factory=list)
+    """The command and the scripts that it calls."""
     paths: set[str] = field(default_factory=set)
     """The paths, both as written and without symbolic links."""
     programs: set[str] = field(default_factory=set)
     files: set[str] = field(default_factory=set)
     """The scripts and settings that an interpreter or a program reads."""
+
+    def findall(self, pattern: re.Pattern[str]) -> list[Any]:
+        """Like ``re.findall`` in the command and the scripts, without their comments."""
+        return [match for script in self.scripts for match in script.findall(pattern)]
 
 
 def find_usage(machine: Machine, packages: PackageDatabase, job: LocalJob) -> JobUsage:
@@ -60,28 +90,22 @@ def _read_job(machine: Machine, packages: PackageDatabase, job: LocalJob) -> Job
     search_path = f"{own_path}:{_SEARCH_PATH}".split(":")
     # The text of a general tool, such as certbot or savelog, says nothing about the job that calls it.
     readable = ("", packages.owner_of(job.file if job.units else job.source))
-    texts, seen = [(job.text, not job.is_rotation)], set[str]()
-    for raw, is_shell in texts:  # The list grows by at most MAX_SCRIPTS entries.
-        text = _expand(raw, home)
-        usage.text += f"{text}\n"
-        paths = _PATH.findall(text) + re.findall(r"\A#!\s*(/\S+)", raw)
-        commands = re.findall(r"\A#!\s*\S*/env\s+(\w\S*)", raw)
-        if is_shell:
-            bases = _DIRECTORY.findall(text)[:3] or [home]
-            relative = (f"{base}/{word}" for word in _RELATIVE_PATH.findall(text)[:MAX_PATHS] for base in bases)
-            paths += (os.path.normpath(path) for path in relative if machine.locate(path).is_file)
-            commands += _list_commands(text)
-        for command in list(dict.fromkeys(commands))[:MAX_PATHS]:
+    usage.scripts.append(_Script(job.text, home, is_shell=not job.is_rotation))
+    seen = set[str]()
+    for script in usage.scripts:  # The list grows by at most MAX_SCRIPTS entries.
+        paths = script.paths + [
+            os.path.normpath(path) for path in script.relative_paths if machine.locate(path).is_file
+        ]
+        for command in script.commands:
             candidates = (f"{directory}/{command}" for directory in search_path if directory.startswith("/"))
             paths += [path for path in candidates if machine.locate(path).is_file][:1]
-        settings = _SETTINGS_FILE.findall(text) if is_shell else []
-        for path in [path for path in dict.fromkeys(paths) if not is_below(path, *_UNCOMPARED)][:MAX_PATHS]:
+        for path in _select_paths(paths):
             location = machine.locate(path)
             usage.paths |= {path, location.path}
             if location.entry is None or not location.is_file or path in seen:
                 continue
             seen.add(path)
-            is_text = path.endswith(SCRIPT_SUFFIXES) or path in settings
+            is_text = path.endswith(SCRIPT_SUFFIXES) or path in script.settings
             magic = _read_magic(machine, location.path) if is_text or location.entry.mode & 0o111 else b""
             if location.entry.mode & 0o111 and (is_text or magic in (b"#!", b"\x7fE") or path == job.text):
                 usage.programs.add(path)
@@ -91,12 +115,18 @@ def _read_job(machine: Machine, packages: PackageDatabase, job: LocalJob) -> Job
                 continue
             if (
                 magic not in (b"", b"\x7fE")
-                and len(texts) <= MAX_SCRIPTS
+                and len(usage.scripts) <= MAX_SCRIPTS
                 and packages.owner_of(location.path) in readable
             ):
-                script = machine.read_text(path)
-                texts.append((script, is_shell_script(path, script)))
+                text = machine.read_text(path)
+                is_shell = is_shell_script(path, text)
+                scan = partial(_Script, text, home, is_shell=is_shell)
+                usage.scripts.append(machine.derive(("script", home, is_shell), location.path, scan))
     return usage
+
+
+def _select_paths(paths: Iterable[str]) -> list[str]:
+    return list(islice((path for path in dict.fromkeys(paths) if not is_below(path, *_UNCOMPARED)), MAX_PATHS))
 
 
 def is_shell_script(path: str, text: str) -> bool:

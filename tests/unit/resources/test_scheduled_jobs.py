@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import tracemalloc
 from pathlib import Path
 from unittest.mock import Mock
@@ -96,8 +97,19 @@ def test_small_files_do_not_take_much_memory(n1: Server, crontab: str, script: s
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert "mysqldump" in usage.text
+    assert usage.findall(re.compile("mysqldump"))
     assert peak < 5 << 20
+
+
+def test_script_is_scanned_once_for_all_jobs_and_passes(n1: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    n1.write("/etc/crontab", "".join(f"@daily root /opt/job.sh {number}\n" for number in range(5)))
+    n1.write("/opt/job.sh", "#!/bin/sh\nmysqldump shop\n")
+    monkeypatch.setattr("hasys.comparison.machine._SETTLE_NANOSECONDS", -1)
+    machine, packages, scripts = Machine(str(n1.root)), Mock(owner_of=lambda path: ""), []
+    for _ in range(2):
+        machine.begin_pass(())
+        scripts += [find_usage(machine, packages, job).scripts[1] for job in list_jobs(machine)]
+    assert (len(scripts), len(set(scripts))) == (10, 1)
 
 
 def test_pipe_in_place_of_a_crontab_is_neither_read_nor_replaced(n1: Server) -> None:
