@@ -16,6 +16,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import anyio
 
@@ -26,7 +27,9 @@ from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.monitoring.fact_reporter import CHECK_SECONDS, FactReporter
+from hasys.reconciler.monitoring.incomplete_checks import IncompleteChecks
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
+from hasys.util.worker import Worker
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -81,17 +84,26 @@ def process_in(cgroup: Cgroup) -> Iterator[None]:
             process.kill()
 
 
+def _count_own_cpu_seconds(_: Collector) -> float:
+    return sum(cpu_seconds())
+
+
 async def measure(services: Sequence[str], seconds: float, base: Cgroup) -> float:
     """Print the cost of the first collection and of the following ``seconds``, and return the latter in percent."""
     cache, leader = ObjectCache(), FakeLeader()
     cache.apply(WatchBatch([(obj, False) for obj in cluster_objects(services)], synced=True))
-    reporter = FactReporter("n1", cache, Collector(Machine(), ("n1",)), leader.exchange, base.path.name)
+    worker = Worker(partial(Collector, Machine(), ("n1",)))
+    reporter = FactReporter("n1", cache, worker, leader.exchange, base.path.name, IncompleteChecks(print))
+
+    def count_cpu_seconds() -> float:
+        return sum(cpu_seconds()) + worker.call(_count_own_cpu_seconds)
+
     started = sum(cpu_seconds())
     await reporter.report()
-    first, requests = sum(cpu_seconds()), leader.requests
+    first, requests = count_cpu_seconds(), leader.requests
     with anyio.move_on_after(seconds + CHECK_SECONDS / 2):
         await reporter.run()
-    percent = 100 * (sum(cpu_seconds()) - first) / seconds
+    percent = 100 * (count_cpu_seconds() - first) / seconds
     for name, report in leader.reports.items():
         if not any(key.startswith("program:") for key in report.facts):
             raise SystemExit(f"{name} is not installed")

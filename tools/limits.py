@@ -25,7 +25,7 @@ from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
 from hasys.resources.virtual_ip.busy_connections import Activity
 from hasys.resources.volume import shared_disk
-from hasys.util import files
+from hasys.util import files, name_service, worker, worker_child
 
 
 def format_seconds(*seconds: float) -> str:
@@ -153,6 +153,15 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ("Part of each of its files that is compared, half at each end", format_bytes(digests.MAX_HASHED_BYTES)),
         ("Programs or modules that are compared in a shared directory", str(search.MAX_PARTS)),
         ("Beginning of a Python distribution's `RECORD` that is read", format_bytes(listing.MAX_RECORD_BYTES)),
+        (
+            "Time that the comparison or the check of jobs may spend on one file or lookup; in total",
+            f"{format_seconds(worker.STALL_SECONDS)}; {format_seconds(worker.CALL_SECONDS)}",
+        ),
+        ("Memory of each of these two checks", f"{worker_child.MAX_MEMORY_BYTES >> 20:,} MiB"),
+        (
+            "Wait for the user database; with an earlier answer, or during an outage",
+            f"{format_seconds(name_service.TIMEOUT_SECONDS)}; {format_seconds(name_service.SHORT_TIMEOUT_SECONDS)}",
+        ),
         ("Length of a path that a file mentions", format_bytes(shell_variables.MAX_PATH_CHARS)),
         (
             "`hasys protect`: configuration file that is searched for paths and for other services",

@@ -23,6 +23,7 @@ from hasys.comparison.requirements import Requirements
 from hasys.comparison.software.digests import CACHE_DIRECTORY, SoftwareDigests
 from hasys.comparison.software.listing import is_in_library
 from hasys.comparison.write_watch import UNKNOWN_WRITER, WriteWatch
+from hasys.model.coded_messages import msg
 from hasys.model.difference_rules import SOFTWARE_KEY
 from hasys.model.value_class import value_class
 from hasys.util import commands
@@ -30,6 +31,7 @@ from hasys.util import commands
 MAX_FACTS = 3000
 """The number of keys that are examined for one group, including those from other nodes."""
 _READ_TIMEOUT_SECONDS = 5
+_MAX_NAMED_FILES = 3
 
 
 @value_class
@@ -101,6 +103,17 @@ class Collector:
         if self._digests is not None and self._digests.is_unfinished:
             return True
         return self._receive_writes() or self._machine.has_changed() or self._has_configuration_changed()
+
+    def describe_omissions(self) -> str:
+        """Return which text the last collection has left out, or ""."""
+        if not self._machine.truncated:
+            return ""
+        return msg(
+            "comparison.truncated",
+            "only the first {limit} MiB of {names} were searched for jobs and dependencies",
+            limit=MAX_TEXT_BYTES >> 20,
+            names=", ".join(sorted(self._machine.truncated)[:_MAX_NAMED_FILES]),
+        )
 
     def _has_configuration_changed(self) -> bool:
         """Reading replicated configuration takes a process, so the groups take turns, one in every second check."""

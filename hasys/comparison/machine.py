@@ -108,10 +108,12 @@ class Machine:
         self._managed: set[str] = set()
         self.mounts: dict[str, Mount] = {}
         """The mounts by mount point."""
+        self.truncated: set[str] = set()
+        """The text files of which this pass has read only the beginning."""
 
     def begin_pass(self, managed_paths: Collection[str]) -> None:
         """Forget what was read. Results that were derived from files are reused if the files are unchanged."""
-        self._observations, self._memo = {}, {}
+        self._observations, self._memo, self.truncated = {}, {}, set()
         self._previous_derived, self._derived = self._derived, {}
         self.mounts = {mount.point: mount for mount in parse_mountinfo(self.read_volatile(MOUNTINFO_PATH))}
         self._off_limits = {point for point, mount in self.mounts.items() if is_remote(mount) and point != "/"}
@@ -205,11 +207,14 @@ class Machine:
             yield from (f"{directory}/{match}" for match in fnmatch.filter(self.list_directory(directory), name))
 
     def read_text(self, path: str) -> str:
-        """Return the text of a small regular file, or "" if there is none."""
+        """Return the text of a regular file up to the limit, or "" if there is none."""
         location = self.locate(path)
         if not location.is_file:
             return ""
-        return self.derive("text", location.path, lambda: self.read_bytes(location.path).decode(errors="replace"))
+        text = self.derive("text", location.path, lambda: self.read_bytes(location.path).decode(errors="replace"))
+        if (signature := self.signature(location.path)) and signature[1] > MAX_TEXT_BYTES and "\0" not in text:
+            self.truncated.add(location.path)
+        return text
 
     def read_bytes(self, path: str, limit: int = MAX_TEXT_BYTES) -> bytes:
         """Return the beginning of a file that :meth:`locate` found, or nothing if it cannot be read."""

@@ -915,6 +915,12 @@ _REASONS = (
         advice="Free some space on that node. `df -h` and `df -i` show the usage.",
     ),
     EventReason(
+        "CheckIncomplete", W, "{node} cannot complete a check: {cause}",
+        meaning="A file or a name service keeps the node from finishing its comparison with the other nodes, or its "
+        "check of the scheduled jobs. The groups keep running and can fail over, but a difference may go unnoticed.",
+        advice="Repair the mount, file or service that the message names. The node repeats the check by itself.",
+    ),
+    EventReason(
         "FileDamaged", W, "{path} on {node} is not as hasys wrote it: {cause}",
         meaning="One of the files in which hasys keeps its own state was changed, cut short, removed, or replaced with "
         "an older version.",

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import field
 
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.value_class import value_class
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.command_runner import MonitorCommandRunner
+from hasys.util import name_service
+from hasys.util.commands import CommandTimeout
 from hasys.v1 import monitors_pb2 as mpb
 
 
@@ -87,3 +89,45 @@ def combine_errors(rule: int, errors: Mapping[str, str]) -> CheckResult:
     messages = [text for text in errors.values() if text]
     passed = not messages if rule == mpb.All else len(messages) < len(errors)
     return CheckResult("" if passed else join_texts("; ", messages))
+
+
+class ResolutionError(Exception):
+    """The host name cannot be resolved at present. The message gives the reason."""
+
+    @property
+    def result(self) -> CheckResult:
+        """The inconclusive result of a check that this error prevented."""
+        return CheckResult(
+            msg("check.resolution_advice", "{error}; use an IP address to avoid depending on DNS", error=str(self)),
+            inconclusive=True,
+        )
+
+
+class HostResolver:
+    """Resolves a host apart from checking it, because a DNS outage says nothing about the host."""
+
+    def __init__(self, host: str, timeout: float) -> None:
+        """Create a resolver that waits at most ``timeout`` seconds for the name service."""
+        self.host = host
+        self._timeout = timeout
+
+    async def resolve(self) -> Sequence[str]:
+        """Return at least one address, in the order in which to try them. Raises :class:`ResolutionError`."""
+        cause: object = msg("check.name_unknown", "the name is unknown, or no DNS server answers")
+        try:
+            if addresses := await name_service.resolve_host(self.host, self._timeout):
+                return addresses
+        except CommandTimeout:
+            raise ResolutionError(
+                msg(
+                    "check.resolution_timeout",
+                    "resolving {host} timed out after {seconds:g} s",
+                    host=self.host,
+                    seconds=self._timeout,
+                )
+            ) from None
+        except (OSError, ValueError) as e:
+            cause = e
+        raise ResolutionError(
+            msg("check.resolution_failed", "cannot resolve {host} ({error})", host=self.host, error=str(cause))
+        )

@@ -27,8 +27,7 @@ from hasys.monitors import (
     tcp,
     volume_replication,
 )
-from hasys.monitors.base import Check, CheckContext
-from hasys.monitors.host_resolver_for_checks import HostResolver
+from hasys.monitors.base import Check, CheckContext, HostResolver
 from hasys.monitors.monitor_state_machine import EvaluationPolicy, FailureAction, RestartPolicy
 from hasys.monitors.process_table import ProcessTable
 from hasys.monitors.task import CheckSchedule
@@ -64,7 +63,7 @@ class CheckFactory:
 
         def create_resolver(host: str) -> HostResolver:
             """Return a resolver that may use half of the timeout. The other half is left for the server."""
-            return HostResolver(address or host, SerialThreadRunner(self._limiter), timeout / 2)
+            return HostResolver(address or host, timeout / 2)
 
         factories: dict[str, Callable[[Any], Check]] = {
             "process": lambda s: process.ProcessCheck(s, self.process_table),

@@ -9,7 +9,6 @@ from __future__ import annotations
 import ipaddress
 import json
 import os
-import pwd
 import socket
 import stat
 import threading
@@ -24,7 +23,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.linux.disks.stable_names import stable_name
 from hasys.model import mount_table
 from hasys.model.coded_messages import concat, msg
-from hasys.util import commands
+from hasys.util import commands, name_service
 from hasys.v1 import api_pb2 as api
 
 COMMAND_TIMEOUT_SECONDS = 4.0
@@ -61,7 +60,7 @@ def collect_inventory(node: str, paths: Iterable[str] = (), run: RunCommand = ru
     response.file_systems.extend(
         _list_file_systems(mount_table.parse_mountinfo(Path(mount_table.MOUNTINFO_PATH).read_text("utf-8", "replace")))
     )
-    response.users.extend(sorted({user.pw_name for user in pwd.getpwall()}))
+    response.users.extend(name_service.list_user_names())
     response.paths.extend(map(detect_file_type, paths))
     missing: list[str] = []
     for field, read in (("disks", list_disks), ("units", lambda _: list_units()), ("drbd", _list_drbd_resources)):

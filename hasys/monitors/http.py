@@ -12,8 +12,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from hasys.model.coded_messages import msg
-from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.host_resolver_for_checks import HostResolver, ResolutionError
+from hasys.monitors.base import Check, CheckResult, HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection
 from hasys.monitors.threads import SerialThreadRunner
 from hasys.util.verifying_tls import create_verifying_context

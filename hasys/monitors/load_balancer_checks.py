@@ -9,9 +9,8 @@ import anyio
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.config import endpoint
-from hasys.monitors.base import Check
+from hasys.monitors.base import Check, HostResolver
 from hasys.monitors.command_runner import MonitorCommandRunner
-from hasys.monitors.host_resolver_for_checks import HostResolver
 from hasys.monitors.http import HttpCheck
 from hasys.monitors.ping import PingCheck
 from hasys.monitors.script import ScriptCheck
@@ -61,7 +60,7 @@ class BackendCheckFactory:
         """Create the HTTP, script, UDP, ping or TCP check that ``check_spec`` and the balancer's protocol require."""
         spec, address = balancer.spec, server.address
         port = check_spec.port or server.port or spec.port
-        resolver = HostResolver(address, SerialThreadRunner(self._limiter), timeout)
+        resolver = HostResolver(address, timeout)
         if check_spec.HasField("http"):
             http_spec = check_spec.http
             url = f"{'https' if http_spec.tls else 'http'}://{endpoint(address, port)}{http_spec.path}"

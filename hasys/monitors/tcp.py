@@ -11,8 +11,7 @@ import anyio
 from anyio.abc import SocketAttribute
 
 from hasys.model.coded_messages import msg
-from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.host_resolver_for_checks import HostResolver, ResolutionError
+from hasys.monitors.base import Check, CheckResult, HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection
 from hasys.v1 import monitors_pb2 as mpb
 

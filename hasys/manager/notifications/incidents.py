@@ -37,8 +37,8 @@ SEVERITIES = tuple(map(str, Severity))
 REDUNDANCY_PROBLEMS = ("RedundancyLost", "PartnerDropped", "InstanceDropped")
 RESOLVED = "ProblemResolved"
 AGENT_PROBLEMS = (
-    "BackupRepositoryUnusable", "CannotLetGo", "CommonStartFailed", "CopyOutdated", "DiskSpaceLow", "ForeignMount",
-    "ForeignPrimary", "InstanceFailed", "OthersMayMount", "RiskFound", "SettingsRefused", "StopBlocked",
+    "BackupRepositoryUnusable", "CannotLetGo", "CheckIncomplete", "CommonStartFailed", "CopyOutdated", "DiskSpaceLow",
+    "ForeignMount", "ForeignPrimary", "InstanceFailed", "OthersMayMount", "RiskFound", "SettingsRefused", "StopBlocked",
 )  # fmt: skip
 """The problems that an agent ends with ``RESOLVED``, each on its own node.
 

@@ -10,10 +10,14 @@ from functools import partial
 import anyio
 from anyio import to_thread
 
+from hasys.model.coded_messages import msg
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.components import Components
+from hasys.reconciler.monitoring.incomplete_checks import IncompleteChecks, get_incomplete_checks
 from hasys.resources.scheduled_jobs.job_files import JobFiles
-from hasys.resources.scheduled_jobs.kind_registration import OPEN_JOB_FILES
+from hasys.resources.scheduled_jobs.kind_registration import LOCAL_JOBS, OPEN_JOB_FILES
+from hasys.resources.scheduled_jobs.local_jobs import LocalJobs
+from hasys.util.worker import Worker, WorkerFailed
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -26,24 +30,50 @@ LEAD_SECONDS = 0.5
 class GateMaintainer:
     """Restores the gates that an edit or a package upgrade has removed."""
 
-    def __init__(self, node: str, cache: ObjectCache, open_files: Callable[[str], JobFiles]) -> None:
-        self._node, self._cache, self._open_files = node, cache, open_files
-        self._checked: dict[str, tuple[list[str], JobFiles]] = {}
+    def __init__(
+        self,
+        node: str,
+        cache: ObjectCache,
+        open_files: Callable[[str], JobFiles],
+        jobs: Worker[LocalJobs],
+        checks: IncompleteChecks,
+    ) -> None:
+        self._node, self._cache, self._open_files, self._jobs, self._checks = node, cache, open_files, jobs, checks
+        self._retry_at: dict[str, float] = {}
+        """The groups that have jobs here, each with the earliest time of its next check."""
         self._threads = anyio.CapacityLimiter(1)
 
     async def run(self) -> None:
         while True:
             await anyio.sleep(CHECK_SECONDS - (time.time() + LEAD_SECONDS) % CHECK_SECONDS)
-            for group in list(self._cache.groups):
-                if (selection := self._selection_of(group)) is None:
-                    self._checked.pop(group, None)
-                    continue
-                try:
-                    await to_thread.run_sync(
-                        self._check, group, selection, limiter=self._threads, abandon_on_cancel=True
-                    )
-                except Exception:  # A file of any content must not crash the agent.
-                    log.exception("%s: cannot put the scheduled jobs behind their gate", group)
+            await self.check_groups()
+
+    async def check_groups(self) -> None:
+        for group in {*self._cache.groups, *self._retry_at}:
+            try:
+                await self._check_group(group)
+            except (WorkerFailed, OSError) as error:
+                cause = msg(
+                    "jobs.unchecked",
+                    "the scheduled jobs of {group} cannot be kept on one node: {cause}",
+                    group=group,
+                    cause=str(error),
+                )
+                pause = self._checks.fail(f"jobs of {group}", cause)
+                self._retry_at[group] = anyio.current_time() + (pause if isinstance(error, WorkerFailed) else 0.0)
+            except Exception:  # A file of any content must not crash the agent.
+                log.exception("%s: cannot put the scheduled jobs behind their gate", group)
+
+    async def _check_group(self, group: str) -> None:
+        if (selection := self._selection_of(group)) is None:
+            if self._retry_at.pop(group, None) is None:
+                return
+            await self._jobs.run(LocalJobs.forget, group)
+        elif anyio.current_time() < self._retry_at.setdefault(group, 0.0):
+            return
+        elif not await self._jobs.run(LocalJobs.is_maintained, group, selection):
+            await to_thread.run_sync(self._maintain, group, selection, limiter=self._threads, abandon_on_cancel=True)
+        self._checks.update(f"jobs of {group}")
 
     def _selection_of(self, name: str) -> list[str] | None:
         group = self._cache.groups.get(name)
@@ -53,18 +83,15 @@ class GateMaintainer:
                     return [*resource.spec.timers, *resource.spec.files]
         return None
 
-    def _check(self, group: str, selection: list[str]) -> None:
-        previous, files = self._checked.pop(group, None) or (None, self._open_files(group))
-        if previous != selection or files.machine.has_changed():
-            with files.locked():
-                # A command may have released a job while this thread waited for the lock.
-                if anyio.from_thread.run_sync(self._selection_of, group) != selection:
-                    return
-                files.maintain(selection)
-        self._checked[group] = selection, files
+    def _maintain(self, group: str, selection: list[str]) -> None:
+        with self._open_files(group).locked():
+            # A command may have released a job while this thread waited for the lock.
+            if anyio.from_thread.run_sync(self._selection_of, group) == selection:
+                self._jobs.call(LocalJobs.maintain, group, selection)
 
 
 async def wire(agent: Components) -> None:
     open_files: Callable[[str], JobFiles] = partial(JobFiles, quarantine_dir=agent.config.quarantine_index_dir)
-    agent.services[OPEN_JOB_FILES] = open_files
-    agent.start(GateMaintainer(agent.node, agent.cache, open_files))
+    jobs = Worker(partial(LocalJobs, agent.config.quarantine_index_dir))
+    agent.services[OPEN_JOB_FILES], agent.services[LOCAL_JOBS] = open_files, jobs
+    agent.start(GateMaintainer(agent.node, agent.cache, open_files, jobs, get_incomplete_checks(agent)))

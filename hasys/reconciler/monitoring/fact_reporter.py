@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections.abc import Awaitable, Callable, Mapping
 from hashlib import sha256
-from typing import TypeVar
 
 import anyio
 from anyio import to_thread
@@ -22,12 +20,15 @@ from hasys.comparison.coverage import GroupState
 from hasys.comparison.local_servers import MANAGED_DATABASE
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model import cluster_level
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import instance_name
 from hasys.model.scheduled_jobs import slice_name
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.monitoring.incomplete_checks import IncompleteChecks
 from hasys.resources.application.cgroup import REPLICAS_DIR
 from hasys.resources.registry import implementation_of
+from hasys.util.worker import Worker, WorkerFailed
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -43,23 +44,24 @@ CPU_SHARE, CPU_BURST_SECONDS = 0.003, 10.0
 """The share of a core that checks and collections may use on average, and the time that they may use in advance."""
 MAX_REQUEST_BYTES = 1024 * 1024
 """The size of a request above which the facts of further groups wait for the next one."""
-_Result = TypeVar("_Result")
+_CHECK = "comparison"
 
 
 class FactReporter:
-    """Collects the facts of this node's groups in a thread, and exchanges them with the leader."""
+    """Collects the facts of this node's groups in a child process, and exchanges them with the leader."""
 
     def __init__(
         self,
         node: str,
         cache: ObjectCache,
-        collector: Collector,
+        collector: Worker[Collector],
         exchange: Callable[[api.ExchangeFactsRequest], Awaitable[api.ExchangeFactsResponse]],
         groups_cgroup: str,
+        checks: IncompleteChecks,
     ) -> None:
         """``groups_cgroup`` contains the cgroups of this node's groups, relative to the cgroup file system."""
         self._node, self._cache, self._collector, self._exchange = node, cache, collector, exchange
-        self._groups_cgroup = groups_cgroup
+        self._groups_cgroup, self._checks = groups_cgroup, checks
         self._digest_key = b""
         self._keys: dict[str, api.GroupKeys] = {}
         self._reports: dict[str, api.GroupFacts] = {}
@@ -70,8 +72,6 @@ class FactReporter:
         self._inputs: object = None
         self._collected_at = self._exchanged_at = -math.inf
         self._cpu_credit = CPU_BURST_SECONDS
-        self._threads = anyio.CapacityLimiter(1)
-        """A disk that hangs must not use up the threads that the drivers need."""
 
     async def run(self) -> None:
         """Report until cancelled."""
@@ -81,6 +81,10 @@ class FactReporter:
             if self._cache.synced and not self._cache.stale and self._cache.level >= cluster_level.ROUTINE_OPERATIONS:
                 try:
                     await self.report()
+                except WorkerFailed as e:
+                    self._reports, self._inputs = {}, None
+                    cause = msg("comparison.stopped", "the comparison of nodes has stopped: {cause}", cause=str(e))
+                    await anyio.sleep(self._checks.fail(_CHECK, cause))
                 except HasysError as e:
                     log.debug("cannot report facts: %s", e)
                 except Exception:  # A file of any content must not crash the agent.
@@ -92,8 +96,10 @@ class FactReporter:
         """Collect the facts if anything has changed, and send what the leader lacks. Raise ``HasysError``."""
         requirements = self._current_requirements()
         if not requirements:
-            if self._results:
-                await self._run_in_thread(self._collector.close)
+            if self._digest_key:
+                await to_thread.run_sync(self._collector.close, abandon_on_cancel=True)
+            self._checks.update(_CHECK)
+            self._digest_key = b""
             self._reports, self._results, self._keys, self._sent, self._inputs = {}, {}, {}, {}, None
             return
         if not self._digest_key:
@@ -155,9 +161,15 @@ class FactReporter:
         groups = [self._cache.groups[name] for name in requests if name in self._cache.groups]
         inputs = requests, self._digest_key, [(group.status.assignment.epoch, group.status.phase) for group in groups]
         is_due = inputs != self._inputs or anyio.current_time() >= self._collected_at + REFRESH_SECONDS
-        if is_due or await self._run_in_thread(self._collector.has_changed):
-            self._reports = await self._run_in_thread(lambda: self._build_reports(requests))
-            self._inputs, self._collected_at = inputs, anyio.current_time()
+        used = self._collector.cpu_seconds
+        try:
+            if is_due or await self._collector.run(Collector.has_changed):
+                results = await self._collector.run(Collector.collect, requests, self._digest_key)
+                self._reports = await to_thread.run_sync(self._build_reports, results)
+                self._inputs, self._collected_at = inputs, anyio.current_time()
+                self._checks.update(_CHECK, await self._collector.run(Collector.describe_omissions))
+        finally:
+            self._cpu_credit -= self._collector.cpu_seconds - used
 
     def _state_of(self, name: str, unit_groups: Mapping[str, str]) -> GroupState | None:
         group = self._cache.groups.get(name)
@@ -183,24 +195,14 @@ class FactReporter:
             job_cgroups=(f"system.slice/{slice_name(name)}",),
         )
 
-    def _build_reports(self, requests: Mapping[str, GroupRequest]) -> dict[str, api.GroupFacts]:
-        previous, self._results = self._results, self._collector.collect(requests, self._digest_key)
+    def _build_reports(self, results: Mapping[str, GroupResult]) -> dict[str, api.GroupFacts]:
+        previous, self._results = self._results, results
         return {
             name: self._reports[name]
             if name in self._reports and previous.get(name) == result
             else _report(name, result)
             for name, result in self._results.items()
         }
-
-    async def _run_in_thread(self, function: Callable[[], _Result]) -> _Result:
-        def run_and_charge() -> _Result:
-            started = time.thread_time()
-            try:
-                return function()
-            finally:
-                self._cpu_credit -= time.thread_time() - started
-
-        return await to_thread.run_sync(run_and_charge, abandon_on_cancel=True, limiter=self._threads)
 
     async def _send(self) -> bool:
         """Exchange facts with the leader if that is due, and return whether the response calls for another round."""

@@ -7,17 +7,14 @@ together with their groups, so that an outage neither stops a local service nor 
 from __future__ import annotations
 
 import os
-import pwd
+from dataclasses import replace
 
-import anyio
 from anyio import to_thread
 
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
 from hasys.resources.driver import PermanentError, TemporaryError
-
-LOOKUP_TIMEOUT_SECONDS = 5.0
-"""The timeout for one query to the user database."""
+from hasys.util import name_service
 
 
 @value_class
@@ -29,18 +26,16 @@ class Account:
     name: str
     home: str
     groups: tuple[int, ...] = ()
-    """All groups of the user. Empty if the user is a numeric ID without an entry in the user database."""
+    """All groups of the user. Empty for the agent's own user, and for an ID without an entry in the user database."""
+    switch: tuple[str, ...] = ()
+    """The command prefix that switches to the user before a program runs."""
 
 
 class AccountCache:
-    """A cache of user accounts.
-
-    At most one lookup per user is in progress at a time, because a hung lookup cannot be cancelled.
-    """
+    """A cache of user accounts."""
 
     def __init__(self) -> None:
         self._accounts: dict[str, Account] = {}
-        self._pending: set[str] = set()
 
     async def find(self, user: str) -> Account:
         """Return the account of ``user``, falling back to the cache if the user database does not provide it.
@@ -48,46 +43,34 @@ class AccountCache:
         If the account is not cached, raise :class:`PermanentError` for an unknown user and :class:`TemporaryError` for
         a timeout.
         """
-        account = self._accounts.get(user)
-        if user not in self._pending:
-            try:
-                with anyio.fail_after(LOOKUP_TIMEOUT_SECONDS):
-                    account = await to_thread.run_sync(self._refresh, user, abandon_on_cancel=True) or account
-            except TimeoutError:
-                pass
-            else:
-                if account is None:
-                    raise PermanentError(
-                        msg("application.user_not_found", "user {user} does not exist on this node", user=user)
-                    )
-        if account is None:
-            raise TemporaryError(
-                msg(
-                    "application.user_lookup_timeout",
-                    "lookup of user {user} in the user database timed out after {seconds:g} s",
-                    user=user,
-                    seconds=LOOKUP_TIMEOUT_SECONDS,
-                )
-            )
-        return account
-
-    def _refresh(self, user: str) -> Account | None:
-        """Query the user database and cache the result. This call may block."""
-        self._pending.add(user)
         try:
-            account = _query_account(user)
-        finally:
-            self._pending.discard(user)
-        if account is not None:
+            account = await to_thread.run_sync(_query_account, user, abandon_on_cancel=True)
+        except name_service.NoAnswer as error:
+            if user not in self._accounts:
+                raise TemporaryError(str(error)) from None
+        except KeyError:  # A source that is down may also deny that the user exists.
+            if user not in self._accounts:
+                raise PermanentError(
+                    msg("application.user_not_found", "user {user} does not exist on this node", user=user)
+                ) from None
+        else:
             self._accounts[user] = account
-        return account
+        return self._accounts[user]
 
 
-def _query_account(user: str) -> Account | None:
-    """Return the account for a user name or numeric ID, or None if the name is unknown. This call may block."""
+def _query_account(user: str) -> Account:
+    """Return the account for a user name or numeric ID. This call may block, and raise ``KeyError`` or ``NoAnswer``."""
     try:
-        entry = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
+        entry = name_service.find_user(int(user) if user.isdecimal() else user)
     except KeyError:
-        return Account(int(user), int(user), user, "/") if user.isdecimal() else None
-    groups = os.getgrouplist(entry.pw_name, entry.pw_gid)
-    return Account(entry.pw_uid, entry.pw_gid, entry.pw_name, entry.pw_dir, tuple(groups))
+        if not user.isdecimal():
+            raise
+        account = Account(int(user), int(user), user, "/")
+    else:
+        account = Account(entry.pw_uid, entry.pw_gid, entry.pw_name, entry.pw_dir)
+        if account.uid != os.geteuid():
+            account = replace(account, groups=name_service.list_groups(entry))
+    if account.uid == os.geteuid():
+        return account
+    options = name_service.setpriv_arguments(account.uid, account.gid, account.groups)
+    return replace(account, switch=("setpriv", *options, "--"))

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import select
 import shutil
 import signal
+import time
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 from pathlib import Path
@@ -67,18 +69,31 @@ class CommandSpec:
 
 
 _accounts = AccountCache()
+_checks: dict[tuple[str, str], dict[object, float]] = {}
+"""For each working directory and program, the start times of the checks that have not returned."""
 
 
 async def validate_command(command: CommandSpec) -> Account:
     """Check that the command can be started, and return the account that it would run as.
 
-    Raise :class:`PermanentError` or :class:`TemporaryError` if it cannot. Everything that may block, such as a slow
-    user database or a hung network mount, happens here in threads.
+    Raise :class:`PermanentError` or :class:`TemporaryError` if it cannot. A silent user database or a hung network
+    mount delays this call by a few seconds, and nothing else.
     """
     account = await _accounts.find(command.user)
+    key, call = (command.directory, command.argv[0]), object()
+
+    def check() -> None:
+        _checks.setdefault(key, {})[call] = time.monotonic()
+        try:
+            _check_executable(command)
+        finally:
+            del _checks[key][call]
+
     try:
+        if time.monotonic() - min(_checks.get(key, {}).copy().values(), default=math.inf) > LOOKUP_TIMEOUT_SECONDS:
+            raise TimeoutError  # Another thread would hang too.
         with anyio.fail_after(LOOKUP_TIMEOUT_SECONDS):
-            await to_thread.run_sync(_check_executable, command, abandon_on_cancel=True)
+            await to_thread.run_sync(check, abandon_on_cancel=True)
     except TimeoutError:
         raise TemporaryError(
             msg(
@@ -183,7 +198,7 @@ async def start(command: CommandSpec, cgroup: Cgroup, output: Path) -> Process:
     account = await validate_command(command)
     cgroup.create()
     argv = ["/bin/sh", "-c", LAUNCHER_SCRIPT, LAUNCHER_NAME, str(cgroup.procs_file), command.directory]
-    argv += [*_reset_priority_args(), *_setpriv_args(account), *command.argv]
+    argv += [*_reset_priority_args(), *account.switch, *command.argv]
     try:
         pid = syscalls.spawn(  # Returns once the child has executed sh, within 1 ms.
             argv[0],
@@ -368,11 +383,3 @@ def _inheritable_fds() -> list[int]:
             if fd > 2 and os.get_inheritable(fd):
                 fds.append(fd)
     return fds
-
-
-def _setpriv_args(account: Account) -> list[str]:
-    """Return the command prefix that switches to ``account`` before the program runs."""
-    if account.uid == os.geteuid():
-        return []
-    groups = f"--groups={','.join(map(str, account.groups))}" if account.groups else "--clear-groups"
-    return ["setpriv", f"--reuid={account.uid}", f"--regid={account.gid}", groups, "--"]

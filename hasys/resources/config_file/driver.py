@@ -11,11 +11,10 @@ the problem after a failover would be too late.
 
 from __future__ import annotations
 
-import grp
 import logging
-import pwd
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import anyio
@@ -39,6 +38,7 @@ from hasys.resources.config_file.managed_file import (
     digest,
 )
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
+from hasys.util import name_service
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -85,6 +85,8 @@ class ConfigFileDriver(Driver):
         self._quarantine = quarantine
         self._file = ManagedFile(spec.path, history=f"{cluster_generation}/{resource.metadata.uid}")
         self._signature: FileSignature | None = None
+        self._in_thread = partial(to_thread.run_sync, limiter=anyio.CapacityLimiter(1))
+        """A file on a mount that hangs must not use up the threads that the other drivers need."""
         self._is_watching = False
         """Whether the file has matched the store, so that any later difference is an edit."""
 
@@ -125,6 +127,8 @@ class ConfigFileDriver(Driver):
                 is_edited = snapshot.digest != snapshot.written_digest and snapshot.content != self._desired_content()
                 if snapshot.content is not None and is_edited:
                     await self._validate_and_save_edit(snapshot.content)
+        self._in_thread = partial(to_thread.run_sync, limiter=anyio.CapacityLimiter(1))
+        """A file on a mount that hangs must not use up the threads that the other drivers need."""
         self._is_watching = False
         self._paths.delete_record()
 
@@ -153,8 +157,8 @@ class ConfigFileDriver(Driver):
             await self._validate_and_save_edit(snapshot.content)
             return ""
         if action is SyncAction.NOTHING:
-            await to_thread.run_sync(self._file.apply_ownership, desired_ownership(self._spec))
-            await to_thread.run_sync(self._file.mark_as_written, desired)
+            await self._in_thread(self._file.apply_ownership, await self._in_thread(desired_ownership, self._spec))
+            await self._in_thread(self._file.mark_as_written, desired)
             return ""
         backup_cause = _EDITED if action is not SyncAction.WRITE else None if snapshot.is_same_history else _NOT_STORED
         await self._write_local_file(desired, backup_cause)
@@ -169,8 +173,8 @@ class ConfigFileDriver(Driver):
 
     async def _write_local_file(self, desired: bytes, backup_cause: str | None = None) -> None:
         """Replace the file. With ``backup_cause``, its current version is kept and listed in the quarantine."""
-        ownership, keep_backup = desired_ownership(self._spec), backup_cause is not None
-        backup = await to_thread.run_sync(lambda: self._file.write(desired, ownership, keep_backup=keep_backup))
+        ownership, keep_backup = await self._in_thread(desired_ownership, self._spec), backup_cause is not None
+        backup = await self._in_thread(lambda: self._file.write(desired, ownership, keep_backup=keep_backup))
         if backup is not None and backup_cause is not None:
             self.context.record_event(
                 "ConfigFileReplaced",
@@ -189,7 +193,7 @@ class ConfigFileDriver(Driver):
                     backup=backup,
                 ),
             )
-            await to_thread.run_sync(self._register_backup_in_quarantine, backup, backup_cause)
+            await self._in_thread(self._register_backup_in_quarantine, backup, backup_cause)
 
     def _register_backup_in_quarantine(self, backup: Path, cause: str) -> None:
         """List the replaced file in the quarantine. The file is safe already, so a failure must not stop the group."""
@@ -208,8 +212,8 @@ class ConfigFileDriver(Driver):
 
     async def _roll_back(self, previous: bytes, rejected: bytes, error: str) -> None:
         """Restore the previous content for all nodes. Raise ``HasysError`` if it could not be saved to the store."""
-        ownership = desired_ownership(self._spec)
-        await to_thread.run_sync(lambda: self._file.write(previous, ownership, rejected=rejected))
+        ownership = await self._in_thread(desired_ownership, self._spec)
+        await self._in_thread(lambda: self._file.write(previous, ownership, rejected=rejected))
         self.context.record_event("ConfigFileRefused", concat(self._file.path, ": ", error))
         await self._save_to_store(previous)
 
@@ -229,7 +233,7 @@ class ConfigFileDriver(Driver):
                 generation=self._generation, content=text, encoding=encoding,
             )
         )  # fmt: skip
-        await to_thread.run_sync(self._file.mark_as_written, content)
+        await self._in_thread(self._file.mark_as_written, content)
 
     async def _handle_next_edit(self, *, retry: bool) -> str:
         """Wait for an edit, process it, and return an error message or "".
@@ -263,11 +267,11 @@ class ConfigFileDriver(Driver):
         The signature, by which changes are detected, is taken first, so that every later change is noticed.
         """
         self._signature = await self._read_signature()
-        return await to_thread.run_sync(self._file.read)
+        return await self._in_thread(self._file.read)
 
     async def _read_signature(self) -> FileSignature | None:
         """Return the signature of the file. A thread reads it, so that a hung file system cannot stall other groups."""
-        return await to_thread.run_sync(self._file.read_stat_signature)
+        return await self._in_thread(self._file.read_stat_signature)
 
     def _desired_content(self) -> bytes | None:
         return to_file_bytes(self._spec.content, self._spec.encoding) if self._spec.content else None
@@ -295,8 +299,8 @@ def desired_ownership(spec: pb.ConfigFileSpec) -> FileOwnership:
     """Return the owner and mode from the spec. Raise :class:`PermanentError` for an unknown user or group."""
     try:
         return FileOwnership(
-            uid=pwd.getpwnam(spec.owner).pw_uid if spec.owner else None,
-            gid=grp.getgrnam(spec.group).gr_gid if spec.group else None,
+            uid=name_service.find_user(spec.owner).pw_uid if spec.owner else None,
+            gid=name_service.find_group(spec.group).gr_gid if spec.group else None,
             mode=int(spec.mode, 8) if spec.mode else None,
         )
     except KeyError as e:

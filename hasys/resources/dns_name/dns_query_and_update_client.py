@@ -112,7 +112,7 @@ class NameRecords:
     is_alias: bool = False
     """Whether the answer was a CNAME. In that case the zone may be unknown."""
 
-    def owner(self) -> OwnerStamp | None:
+    def find_owner(self) -> OwnerStamp | None:
         """Return the owner stamp, or None if there is none.
 
         Raise :class:`DnsError` if hasys did not write the record.

@@ -108,7 +108,7 @@ class DnsNameDriver(Driver):
         """Update the name at ``server`` unless a later owner has written it. Return whether anything changed."""
         credentials = credentials_of(self._spec)
         records = await dns_query_and_update_client.query(server, self._name, credentials)
-        owner = records.owner()
+        owner = records.find_owner()
         if owner is not None and owner != stamp and owner[:2] >= stamp[:2]:
             raise DnsError(
                 msg(
@@ -130,7 +130,7 @@ class DnsNameDriver(Driver):
             )
         except DnsError:  # The reply may be lost, or signed unusually as by Samba.
             current = await dns_query_and_update_client.query(server, self._name, credentials)
-            if current.owner() != stamp or not _resolves_to(current, target):
+            if current.find_owner() != stamp or not _resolves_to(current, target):
                 raise
         return True
 

@@ -21,7 +21,7 @@ from hasys.resources.application.process import DEFAULT_PATH
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
-from hasys.util import commands
+from hasys.util import commands, name_service
 
 PROGRAM_TIMEOUT_SECONDS = 30.0
 """The timeout for a helper program."""
@@ -56,7 +56,7 @@ class ConfigFiles:
         self.remove()
         self.directory.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
         self.directory.mkdir(mode=0o700)
-        shutil.chown(self.directory, user)
+        name_service.set_owner(self.directory, user)
         command = [sys.executable, "-m", "hasys.resources.postgresql.certificate"]
         pem = commands.run(command, timeout=PROGRAM_TIMEOUT_SECONDS)
         self._write("tls.pem", pem.stdout)
@@ -106,7 +106,7 @@ class ConfigFiles:
         self._write("settings.ini", render_settings({**defaults, **settings}))
 
     def _run(self, *argv: str) -> str:
-        command = [*setpriv_prefix(self.directory.owner()), *argv]
+        command = [*setpriv_prefix(name_service.find_owner(self.directory)), *argv]
         return commands.run(
             command, timeout=PROGRAM_TIMEOUT_SECONDS, check=False, merge_stderr=True, environment={}, cwd="/"
         ).stdout
@@ -114,5 +114,5 @@ class ConfigFiles:
     def _write(self, name: str, text: str) -> bool:
         if text == read_file(self.directory / name):
             return False
-        write_file(self.directory / name, text, self.directory.owner(), durable=False)
+        write_file(self.directory / name, text, name_service.find_owner(self.directory), durable=False)
         return True

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import os
-import pwd
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.config.state import records
 from hasys.linux import selinux
+from hasys.util import name_service
 from hasys.util.files import read_regular, replace_file, replacing
 
 _BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"
@@ -26,7 +26,7 @@ def read_file(path: Path) -> str:
 
 def owner_ids(user: str) -> tuple[int, int]:
     """Return the IDs of a user and of the user's primary group."""
-    account = pwd.getpwnam(user)
+    account = name_service.find_user(user)
     return account.pw_uid, account.pw_gid
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pwd
 import shutil
 from collections.abc import Iterable
 from pathlib import Path
@@ -13,6 +12,7 @@ from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util import name_service
 
 MIN_FREE_BYTES = 1 << 25
 """The free space below which a server soon fails: two WAL segments."""
@@ -79,7 +79,7 @@ def ensure_private_dir(directory: Path, user: str) -> None:
     """
     selinux.make_directories(directory)
     selinux.label_if_unlabeled(directory)
-    info, account = directory.stat(), pwd.getpwnam(user)
+    info, account = directory.stat(), name_service.find_user(user)
     if info.st_uid != account.pw_uid or info.st_mode & 0o027:
         os.chown(directory, account.pw_uid, account.pw_gid)
         directory.chmod(0o700)

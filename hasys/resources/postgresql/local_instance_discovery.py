@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pwd
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, suppress
@@ -21,7 +20,7 @@ from hasys.resources.postgresql import config_preservation, distribution_unit
 from hasys.resources.postgresql.distribution_unit import ServerUnit
 from hasys.resources.postgresql.program_directories import command_as_owner, find_bin_dir, program_version
 from hasys.resources.postgresql.threads import DiskThreadPool
-from hasys.util import commands
+from hasys.util import commands, name_service
 from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 
 MIN_VERSION = 13
@@ -201,7 +200,7 @@ def _config_mtimes(config: Path, data: Path) -> tuple[int, ...]:
 
 def _server_user(*paths: Path) -> str:
     """Return the user that the server runs as. It is never root, which may own files that other tools wrote."""
-    owners = [pwd.getpwuid(path.stat().st_uid).pw_name for path in paths]
+    owners = [name_service.find_owner(path) for path in paths]
     return next((owner for owner in owners if owner != "root"), "postgres")
 
 
@@ -254,8 +253,9 @@ def setpriv_prefix(name: str) -> list[str]:
     """
     if os.geteuid() != 0:
         return []
-    account = pwd.getpwnam(name)
-    return ["setpriv", f"--reuid={account.pw_uid}", f"--regid={account.pw_gid}", "--init-groups", "--"]
+    account = name_service.find_user(name)
+    groups = name_service.list_groups(account)
+    return ["setpriv", *name_service.setpriv_arguments(account.pw_uid, account.pw_gid, groups), "--"]
 
 
 def _query_settings(bin_dir: Path, config_dir: Path, user: str, names: Iterable[str]) -> dict[str, str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import pwd
 import re
 import signal
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -36,6 +35,7 @@ from hasys.resources.postgresql.server_log import CollectorLog
 from hasys.resources.postgresql.settings import FALLBACK_DATABASE
 from hasys.resources.postgresql.sql_session import QueryFailed, Session, SharedSession, session_settings
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
+from hasys.util import name_service
 from hasys.util.waiting import Attempts
 
 POLL_SECONDS = 0.01
@@ -546,7 +546,7 @@ def _create_socket_dir(cluster: PostgresCluster) -> None:
     Any member of the owning group may create a socket there.
     """
     if not cluster.socket_dir.exists():
-        account = pwd.getpwnam(cluster.user)
+        account = name_service.find_user(cluster.user)
         cluster.socket_dir.mkdir(parents=True)
         os.chown(cluster.socket_dir, account.pw_uid, account.pw_gid)
         cluster.socket_dir.chmod(0o2775)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import pwd
 from contextlib import suppress
 from pathlib import Path
 
 from hasys.linux.procfs import read_value
 from hasys.resources.application import output_files
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util import name_service
 
 
 class CollectorLog:
@@ -37,7 +37,7 @@ class CollectorLog:
                 if (
                     kind == "stderr"
                     and file.is_file()
-                    and file.stat().st_uid == pwd.getpwnam(self._cluster.user).pw_uid
+                    and file.stat().st_uid == name_service.find_user(self._cluster.user).pw_uid
                 ):
                     return file
         return None

@@ -11,7 +11,6 @@ import base64
 import hashlib
 import hmac
 import os
-import pwd
 import re
 import sys
 import threading
@@ -37,7 +36,7 @@ from hasys.resources.postgresql.atomic_file_io import (
 )
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster
 from hasys.resources.postgresql.slots.awaited_standbys import AwaitedStandbys
-from hasys.util import commands
+from hasys.util import commands, name_service
 
 if TYPE_CHECKING:
     from hasys.resources.postgresql.required_settings import RequiredSetting
@@ -424,7 +423,7 @@ class ManagedConfig:
             host_rules += [f"host {database} {ROLE} all reject" for database in ("all", "replication")]
         clients = [f"hostssl all all {network} scram-sha-256" for network in self.clients()]
         # pgBackRest runs as the server's user.
-        agents = dict.fromkeys((pwd.getpwuid(os.geteuid()).pw_name, "root", self.cluster.user))
+        agents = dict.fromkeys((name_service.find_user(os.geteuid()).pw_name, "root", self.cluster.user))
         ident_maps = [f"{ROLE} {name} {ROLE}" for name in agents]
         ident_maps += [f"{ROLE} {name} {owner}" for name in dict.fromkeys((*agents, owner)) if owner]
         changed = False

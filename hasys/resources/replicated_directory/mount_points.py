@@ -5,9 +5,7 @@ Every function may block and must be called in a thread.
 
 from __future__ import annotations
 
-import grp
 import os
-import pwd
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -20,6 +18,7 @@ from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderCriteria
 from hasys.model import mount_table
 from hasys.model.directory_exclusions import Excluded, child_exclusion, directory_exclusion, parse_exclusions
+from hasys.util import name_service
 
 MAX_SCANNED_ENTRIES = 200
 """The maximum number of directory entries that a scan examines."""
@@ -91,7 +90,7 @@ def has_files(paths: Mapping[str, Collection[str]]) -> bool:
 
 def owner_names(paths: Sequence[str]) -> Mapping[str, str]:
     """Return the local names of the users and groups that own these directories and their direct entries."""
-    names: dict[str, str] = {}
+    owners: dict[str, tuple[Callable[[int], Sequence[object]], int]] = {}
     for path in paths:
         if path.startswith("/var/lib/private/"):  # systemd gives these files to the service's user at each start.
             continue
@@ -99,8 +98,12 @@ def owner_names(paths: Sequence[str]) -> Mapping[str, str]:
             for entry in (path, *(child.path for child in islice(os.scandir(path), MAX_SCANNED_ENTRIES))):
                 with suppress(OSError):
                     status = os.lstat(entry)
-                    names.setdefault(f"user {status.st_uid}", _user_or_group_name(pwd.getpwuid, status.st_uid))
-                    names.setdefault(f"group {status.st_gid}", _user_or_group_name(grp.getgrgid, status.st_gid))
+                    owners[f"user {status.st_uid}"] = name_service.find_user, status.st_uid
+                    owners[f"group {status.st_gid}"] = name_service.find_group, status.st_gid
+    names = {}
+    with suppress(name_service.NoAnswer):  # Each further lookup would wait as well.
+        for key, (lookup, number) in owners.items():
+            names[key] = _user_or_group_name(lookup, number)
     return names
 
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import grp
 import os
-import pwd
 import stat
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,6 +14,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.crontab import Crontab
 from hasys.model.errors import Refused
 from hasys.resources.scheduled_jobs.job_files import JobFiles, make_public_directory
+from hasys.util import name_service
 from hasys.util.files import replace_file, replace_symlink
 
 
@@ -86,13 +85,13 @@ def _install_lines(files: JobFiles, definition: Definition) -> None:
 
 def _find_owner(user: str) -> tuple[int, int]:
     try:
-        account = pwd.getpwnam(user)
+        account = name_service.find_user(user)
     except KeyError:
         raise Refused(
             msg("jobs.user_missing", "user {user} has a job, but does not exist; create it", user=user)
         ) from None
     with suppress(KeyError):  # Only Debian has this group.
-        return account.pw_uid, grp.getgrnam("crontab").gr_gid
+        return account.pw_uid, name_service.find_group("crontab").gr_gid
     return account.pw_uid, account.pw_gid
 
 

@@ -6,7 +6,6 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -14,7 +13,6 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds.scheduled_jobs import list_sources, list_timers
-from hasys.comparison.machine import Machine
 from hasys.linux import procfs
 from hasys.model import scheduled_jobs as names
 from hasys.model.coded_messages import join_texts, msg
@@ -26,9 +24,11 @@ from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTar
 from hasys.resources.job_cleanup import close_gate
 from hasys.resources.scheduled_jobs import runs, timers
 from hasys.resources.scheduled_jobs.job_files import JobFiles, make_public_directory
+from hasys.resources.scheduled_jobs.local_jobs import LocalJobs
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.util.files import replace_symlink
 from hasys.util.waiting import Attempts
+from hasys.util.worker import Worker
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -55,9 +55,11 @@ class ScheduledJobsDriver(Driver):
         paths: ServicePaths,
         systemctl: Systemctl,
         files: JobFiles,
+        jobs: Worker[LocalJobs],
     ) -> None:
         super().__init__(context)
         self._resource, self._paths, self._systemctl, self._files = resource, paths, systemctl, files
+        self._jobs = jobs
         self._group, self._timers = context.instance.group, list_timers(resource)
         self._reported_epoch = resource.status.epoch if resource.status.node == context.instance.node else 0
         self._link = Path(names.open_link(self._group))
@@ -123,8 +125,8 @@ class ScheduledJobsDriver(Driver):
         try:
             activity = runs.read_activity(self._group)
             if activity is not None and activity != self._activity:
-                find = partial(runs.name_runs, Machine(), self._group, activity)
-                schedules = await to_thread.run_sync(find, abandon_on_cancel=True)
+                is_idle = activity == runs.Activity()
+                schedules = {} if is_idle else await self._jobs.run(LocalJobs.name_runs, self._group, activity)
                 self._activity, self._runs = activity, self._runs.followed_by(schedules, anyio.current_time())
         except Exception:  # A file of any content must neither fail the resource nor keep it from stopping.
             log.exception("%s: cannot list the running jobs", self._group)
@@ -161,7 +163,8 @@ class ScheduledJobsDriver(Driver):
         await self.stop(force=True)
         self._started.clear()
         epoch, socket = self.context.instance.epoch, self._link.with_name(names.SOCKET_NAME)
-        await _in_thread(lambda: timers.forget_outdated_runs(self._files, self._timers, epoch, self._reported_epoch))
+        forget = partial(timers.forget_outdated_runs, self._files, self._timers, epoch, self._reported_epoch)
+        await to_thread.run_sync(forget, abandon_on_cancel=True)
         make_public_directory(socket.parent)
         socket.unlink(missing_ok=True)
         await self.context.wait_for_permit()
@@ -180,14 +183,16 @@ class ScheduledJobsDriver(Driver):
         """Start the timers that have not been started yet, and return the problems."""
         problems = []
         if pending := [name for name in self._timers if name not in self._started]:
-            await _in_thread(self._maintain)
+            await to_thread.run_sync(self._maintain, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
         for name in pending:
             try:
-                await _in_thread(partial(timers.start_timer, self._files, name))
+                await self._jobs.run(
+                    LocalJobs.start_timer, self._group, name
+                )  # After a stop, it finds the gate closed.
                 self._started.add(name)
             except OSError as error:
                 problems.append(msg("jobs.timer_failed", "cannot start {unit}: {error}", unit=name, error=error))
-        services = await to_thread.run_sync(timers.list_services, self._files, self._timers, abandon_on_cancel=True)
+        services = await self._jobs.run(LocalJobs.list_services, self._group, self._timers) if self._timers else []
         return problems + [
             msg("jobs.run_failed", "the last run of {unit} failed; see 'journalctl -u {unit}'", unit=status["Id"])
             for status in (await self._systemctl.show(*services) if services else ())
@@ -196,9 +201,4 @@ class ScheduledJobsDriver(Driver):
 
     def _maintain(self) -> None:
         with self._files.locked():
-            self._files.maintain([*self._resource.spec.timers, *self._resource.spec.files])
-
-
-async def _in_thread(function: Callable[[], None]) -> None:
-    """Run a function that a stop does not wait for. A timer that it starts afterwards finds the gate closed."""
-    await to_thread.run_sync(function, abandon_on_cancel=True)
+            self._jobs.call(LocalJobs.maintain, self._group, [*self._resource.spec.timers, *self._resource.spec.files])

@@ -10,8 +10,11 @@ from hasys.model.scheduled_jobs import slice_name
 from hasys.resources.kind_registration import Implementation, ServiceKey
 from hasys.resources.scheduled_jobs.driver import ScheduledJobsDriver
 from hasys.resources.scheduled_jobs.job_files import JobFiles
+from hasys.resources.scheduled_jobs.local_jobs import LocalJobs
+from hasys.util.worker import Worker
 
 OPEN_JOB_FILES = ServiceKey[Callable[[str], JobFiles]]()
+LOCAL_JOBS = ServiceKey[Worker[LocalJobs]]()
 
 SCHEDULED_JOBS = Implementation(
     kind=scheduled_jobs.KIND,
@@ -21,6 +24,7 @@ SCHEDULED_JOBS = Implementation(
         factory.build_service_paths(context, [f"system.slice/{slice_name(context.instance.group)}"]),
         factory.systemctl,
         factory.services[OPEN_JOB_FILES](context.instance.group),
+        factory.services[LOCAL_JOBS],
     ),
     requirements=lambda resource: Requirements(
         jobs=(*resource.spec.timers, *resource.spec.files),

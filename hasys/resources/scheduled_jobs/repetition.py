@@ -7,7 +7,6 @@ can read the properties of a unit, and a crontab may have passwords.
 from __future__ import annotations
 
 import os
-import pwd
 import re
 import signal
 import sys
@@ -21,7 +20,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.crontab import Crontab
 from hasys.model.errors import Refused
 from hasys.resources.scheduled_jobs import runs
-from hasys.util import commands, systemd
+from hasys.util import commands, name_service, systemd
 from hasys.util.files import memory_file, read_regular
 
 
@@ -80,13 +79,13 @@ def _execute(job: LocalJob) -> None:
         if os.path.exists("/etc/debian_version"):
             command = command.replace("\\\\", "\\")
         variables = {key: re.sub(r"""^(["'])(.*)\1$""", r"\2", value) for key, value in line.environment.items()}
-    account = pwd.getpwnam(job.user)
+    account = name_service.find_user(job.user)
     environment = {**os.environ, "SHELL": "/bin/sh", "HOME": account.pw_dir, "LOGNAME": job.user, "USER": job.user}
     environment.pop("PYTHONPATH", None)
     environment.update(variables)
     with memory_file(os.fsencode(text)) as file:
         os.dup2(file.fileno(), 0)
-    os.initgroups(job.user, account.pw_gid)
+    os.setgroups(name_service.list_groups(account))
     os.setgid(account.pw_gid)
     os.setuid(account.pw_uid)
     with suppress(OSError):

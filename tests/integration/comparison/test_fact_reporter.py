@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -9,13 +11,16 @@ import pytest
 from hasys.api.schema import differences
 from hasys.api.server import difference_updates
 from hasys.comparison.collector import Collector
-from hasys.comparison.machine import Machine
+from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.model.cluster_level import APPLICATIONS
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.monitoring.fact_reporter import FactReporter
+from hasys.reconciler.monitoring.incomplete_checks import IncompleteChecks
+from hasys.util.worker import Worker
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 from tests.support.store.builders import group, vip
 
 pytestmark = pytest.mark.anyio
@@ -32,12 +37,23 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
+_workers: list[Worker[Collector]] = []
+
+
+@pytest.fixture(autouse=True)
+def close_workers() -> Iterator[None]:
+    yield
+    while _workers:
+        _workers.pop().close()
+
+
 class Leader:
     """Records the facts that it receives, and gives prepared responses."""
 
     def __init__(self, *responses: api.GroupKeys) -> None:
         self.responses = list(responses)
         self.calls = 0
+        self.events: list[tuple[str, str]] = []
         self.reports: list[api.GroupFacts] = []
 
     async def exchange(self, request: api.ExchangeFactsRequest) -> api.ExchangeFactsResponse:
@@ -50,7 +66,9 @@ class Leader:
 def make_reporter(root: Path, leader: Leader, *objects: pb.Object, node: str = "n1") -> FactReporter:
     cache = ObjectCache()
     cache.apply(WatchBatch([(obj, False) for obj in objects], synced=True))
-    return FactReporter(node, cache, Collector(Machine(str(root)), ()), leader.exchange, "groups")
+    _workers.append(worker := Worker(partial(Collector, Machine(str(root)), ())))
+    checks = IncompleteChecks(lambda reason, cause: leader.events.append((reason, cause)))
+    return FactReporter(node, cache, worker, leader.exchange, "groups", checks)
 
 
 @pytest.mark.parametrize("objects", [(group(), vip()), (group("web", "n1"), UNIT), (group("web", "n2", "n3"), UNIT)])
@@ -69,6 +87,19 @@ async def test_facts_are_sent_again_only_after_a_change(tmp_path: Path) -> None:
     (tmp_path / "etc/systemd/system/app.service").write_text("[Service]\nNice=1\n")
     await reporter.report()
     assert [report.facts["unit:app.service"].attributes.get("type") for report in leader.reports] == [None, "loaded"]
+
+
+async def test_text_beyond_the_limit_is_reported_until_it_is_gone(tmp_path: Path) -> None:
+    leader = Leader()
+    reporter = make_reporter(tmp_path, leader, group(), UNIT)
+    (unit := tmp_path / "etc/systemd/system/app.service").parent.mkdir(parents=True)
+    for size in (MAX_TEXT_BYTES, MAX_TEXT_BYTES + 1, 0):
+        unit.write_text("[Service]\n" + "#" * size)
+        await reporter.report()
+    assert leader.events == [
+        ("CheckIncomplete", english("comparison.truncated", limit=1, names="/etc/systemd/system/app.service")),
+        ("ProblemResolved", "CheckIncomplete"),
+    ]
 
 
 async def test_keys_of_other_nodes_are_examined_but_not_claimed(tmp_path: Path) -> None:

@@ -417,14 +417,14 @@ async def test_volume_check_distinguishes_full_read_only_and_io_error(mount_tabl
 CLOSED_PORT_SCRIPT = """
 import socket, anyio
 from hasys.monitors.http import HttpCheck
-from hasys.monitors.host_resolver_for_checks import HostResolver
+from hasys.monitors.base import HostResolver
 from hasys.monitors.tcp import TcpCheck
 from hasys.monitors.threads import SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 async def main():
     threads = SerialThreadRunner(anyio.CapacityLimiter(1))
-    resolver = HostResolver("127.0.0.1", threads, 1.0)
+    resolver = HostResolver("127.0.0.1", 1.0)
     page = mpb.HttpMonitor(url="http://127.0.0.1:40000/")
     for check in (TcpCheck(mpb.TcpMonitor(port=40000), resolver), HttpCheck(page, resolver, threads, 1.0)):
         result = await check.run()

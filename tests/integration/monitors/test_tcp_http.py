@@ -5,18 +5,20 @@ from __future__ import annotations
 import socket
 import ssl
 import threading
+from pathlib import Path
 
 import anyio
 import pytest
 
 from hasys.monitors import http as http_check
-from hasys.monitors.host_resolver_for_checks import HostResolver
+from hasys.monitors.base import HostResolver
 from hasys.monitors.http import HttpCheck
 from hasys.monitors.tcp import TcpCheck
 from hasys.monitors.threads import PreviousCallHung, SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 from tests.support.messages import english, has_message, pattern
 from tests.support.monitors.servers import free_port, web_port
+from tests.support.name_service import replace_name_service
 
 __all__ = ["free_port", "web_port"]
 
@@ -24,7 +26,7 @@ pytestmark = pytest.mark.anyio
 
 
 def make_resolver(host: str = "127.0.0.1", timeout: float = 5.0) -> HostResolver:
-    return HostResolver(host, SerialThreadRunner(anyio.CapacityLimiter(1)), timeout)
+    return HostResolver(host, timeout)
 
 
 async def test_tcp_check_reports_open_and_closed_port(web_port: int, free_port: int) -> None:
@@ -61,17 +63,10 @@ async def test_http_check_verifies_status_and_content(web_port: int, free_port: 
 
 @pytest.mark.parametrize("hangs", [False, True])
 async def test_resolution_failure_is_inconclusive_and_names_the_host(
-    monkeypatch: pytest.MonkeyPatch, hangs: bool
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, hangs: bool
 ) -> None:
-    finished = threading.Event()
-
-    def fail_lookup(*_: object, **__: object) -> None:
-        if hangs:
-            finished.wait(10)
-        raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
-
-    monkeypatch.setattr(socket, "getaddrinfo", fail_lookup)
-    timeout = 0.05 if hangs else 5.0
+    replace_name_service(monkeypatch, tmp_path, "exec sleep 600" if hangs else "exit 2")
+    timeout = 0.05 if hangs else 60.0
     tcp = TcpCheck(mpb.TcpMonitor(port=1), make_resolver("db.test", timeout))
     http = HttpCheck(
         mpb.HttpMonitor(url="http://db.test/"),
@@ -84,18 +79,17 @@ async def test_resolution_failure_is_inconclusive_and_names_the_host(
             result.error, "check.resolution_timeout" if hangs else "check.resolution_failed", host="db.test"
         )
         assert (
-            english("check.resolution_timeout", host="db.test", seconds="0.05") if hangs else "Temporary failure"
+            english("check.resolution_timeout", host="db.test", seconds="0.05")
+            if hangs
+            else english("check.name_unknown")
         ) in result.error
         assert result.inconclusive
-    finished.set()
 
 
-async def test_next_address_is_tried_when_first_refuses(monkeypatch: pytest.MonkeyPatch, web_port: int) -> None:
-    addresses = [(2, 1, 6, "", ("127.0.0.2", 0)), (2, 1, 6, "", ("127.0.0.1", 0))]
-    getaddrinfo = socket.getaddrinfo
-    monkeypatch.setattr(
-        socket, "getaddrinfo", lambda host, *a, **k: addresses if host == "web.test" else getaddrinfo(host, *a, **k)
-    )
+async def test_next_address_is_tried_when_first_refuses(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, web_port: int
+) -> None:
+    replace_name_service(monkeypatch, tmp_path, "echo 127.0.0.2 STREAM web.test; echo 127.0.0.1 STREAM")
     assert (await TcpCheck(mpb.TcpMonitor(port=web_port), make_resolver("web.test")).run()).ok
     monitor = mpb.HttpMonitor(url=f"http://web.test:{web_port}/", contains="all is fine")
     assert (

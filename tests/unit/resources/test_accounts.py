@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import pwd
-import threading
 
-import anyio
 import pytest
 
-from hasys.resources.application import os_user_lookup
 from hasys.resources.application.os_user_lookup import AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
+from hasys.util import name_service
 from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
@@ -24,7 +23,9 @@ def anyio_backend() -> str:
 
 async def test_user_is_found_with_groups_and_numeric_id_needs_no_entry() -> None:
     root = await AccountCache().find("root")
-    assert (root.uid, root.home, root.groups[0]) == (0, pwd.getpwuid(0).pw_dir, 0)
+    assert (root.uid, root.home) == (0, pwd.getpwuid(0).pw_dir)
+    daemon = await AccountCache().find("daemon")
+    assert daemon.groups == tuple(os.getgrouplist("daemon", daemon.gid))
     assert (await AccountCache().find("0")).name == "root"
     assert (await AccountCache().find("3999999999")).groups == ()
     with pytest.raises(PermanentError, match=pattern("application.user_not_found", user="no-such-user")):
@@ -37,25 +38,16 @@ async def test_cached_user_is_still_found_when_user_database_is_unavailable(
 ) -> None:
     cache = AccountCache()
     before = await cache.find("nobody")
-    unblock, lookups = threading.Event(), []
 
-    def failing_getpwnam(name: str) -> pwd.struct_passwd:
-        lookups.append(name)
-        if hangs:
-            unblock.wait(10)
-        raise KeyError(name)
+    def fail_lookup(name: str) -> pwd.struct_passwd:
+        raise name_service.NoAnswer(name) if hangs else KeyError(name)
 
-    monkeypatch.setattr(os_user_lookup, "LOOKUP_TIMEOUT_SECONDS", 0.05)
-    monkeypatch.setattr(pwd, "getpwnam", failing_getpwnam)
-    for _ in range(3):
-        assert await cache.find("nobody") == before
-    assert len(lookups) == (1 if hangs else 3), "what hangs is not asked again"
+    monkeypatch.setattr(name_service, "find_user", fail_lookup)
+    assert await cache.find("nobody") == before
     with pytest.raises(
         TemporaryError if hangs else PermanentError,
-        match=pattern("application.user_lookup_timeout" if hangs else "application.user_not_found", user="daemon"),
+        match=pattern("name_service.no_answer", name="daemon")
+        if hangs
+        else pattern("application.user_not_found", user="daemon"),
     ):
         await cache.find("daemon")
-    unblock.set()
-    with anyio.fail_after(5):
-        while cache._pending:
-            await anyio.lowlevel.checkpoint()

@@ -82,7 +82,7 @@ class FakeStore:
 
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeStore:
-    async def run_inline(work: Callable[..., object], *args: object) -> object:
+    async def run_inline(work: Callable[..., object], *args: object, **_: object) -> object:
         return work(*args)  # virtual time does not wait for threads
 
     monkeypatch.setattr(to_thread, "run_sync", run_inline)

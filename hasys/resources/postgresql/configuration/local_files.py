@@ -7,7 +7,6 @@ could read too, and follows no link to a directory that root did not create.
 from __future__ import annotations
 
 import os
-import pwd
 import stat
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -30,6 +29,7 @@ from hasys.resources.postgresql.configuration.file_set import (
 from hasys.resources.postgresql.configuration.merging import MergeResult
 from hasys.resources.postgresql.configuration.syntax import last_values, split_lines
 from hasys.resources.postgresql.settings import ManagedConfig
+from hasys.util import name_service
 from hasys.util.files import sync_directory
 
 MAX_FILE_BYTES = 4 << 20
@@ -93,7 +93,7 @@ class DiskSource:
 
     def __init__(self, settings: ManagedConfig) -> None:
         self._settings, self.layout = settings, layout_of(settings)
-        self._account = pwd.getpwnam(settings.cluster.user)
+        self._account = name_service.find_user(settings.cluster.user)
         self.stamps: dict[Path, Stamp] = {}
 
     def read(self, name: str, kind: FileKind) -> ConfigFile | None:
@@ -114,7 +114,7 @@ class DiskSource:
         account = self._account
         if status.st_uid == account.pw_uid or status.st_mode & stat.S_IROTH:
             return True
-        return bool(status.st_mode & stat.S_IRGRP) and status.st_gid in os.getgrouplist(account.pw_name, account.pw_gid)
+        return bool(status.st_mode & stat.S_IRGRP) and status.st_gid in name_service.list_groups(account)
 
     def list_directory(self, name: str) -> Sequence[str] | None:
         path = self.layout.path_of(name)
@@ -154,7 +154,7 @@ def write_merged(settings: ManagedConfig, own: FileSet, merged: MergeResult) -> 
 
 
 def _create_directories(settings: ManagedConfig, names: Iterable[str]) -> None:
-    account = pwd.getpwnam(settings.cluster.user)
+    account = name_service.find_user(settings.cluster.user)
     for name in names:
         path = settings.cluster.config.parent
         for part in Path(name).parts:

@@ -18,6 +18,7 @@ from hasys.resources.postgresql.local_instance_discovery import find_directories
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import node_file_name
 from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.util import name_service
 
 DIAGNOSIS_TIMEOUT_SECONDS = 3.0
 """The longest time for which a diagnosis may delay the next start or a failover."""
@@ -52,12 +53,12 @@ async def without_settings(cluster: str, node: str, names: Collection[str]) -> A
         for file in (data / AUTO, config_dir / node_file_name(node)):
             before = "" if file.is_symlink() else read_file(file)
             if (after := with_values(before, dict.fromkeys(names))) != before:
-                rewrite_keeping_permissions(file, after, file.owner())
+                rewrite_keeping_permissions(file, after, name_service.find_owner(file))
                 originals[file] = before
 
     def restore() -> None:
         for file, text in originals.items():
-            rewrite_keeping_permissions(file, text, file.owner())
+            rewrite_keeping_permissions(file, text, name_service.find_owner(file))
 
     try:
         await threads.run(remove)

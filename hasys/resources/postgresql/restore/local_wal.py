@@ -17,6 +17,7 @@ from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.divergence import history_spans
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.restore.wal_inventory import segment_start
+from hasys.util import name_service
 
 _SEGMENT_HEADER = struct.Struct("=8xQ8xQI")
 """The page address, the system identifier and the segment size in ``XLogLongPageHeaderData``."""
@@ -50,7 +51,7 @@ def copy_unarchived_segments(
     for file in segments:
         if file.name not in archived:
             with suppress(FileNotFoundError):
-                shutil.chown(shutil.copyfile(file, target / file.name), cluster.user)
+                name_service.set_owner(shutil.copyfile(file, target / file.name), cluster.user)
     return segments[-1].name if segments else ""
 
 

@@ -44,7 +44,7 @@ from hasys.resources.postgresql.restore.wal_inventory import (
 from hasys.resources.postgresql.restore.wal_truncation import truncate_wal
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 from hasys.resources.postgresql.threads import DiskThreadPool
-from hasys.util import commands
+from hasys.util import commands, name_service
 
 AUTO_CONF = "postgresql.auto.conf"
 MAX_CLOCK_SKEW = timedelta(seconds=10)
@@ -359,7 +359,7 @@ class Recovery:
     async def _fetch_segment(self, data: Path, name: str, file: Path) -> None:
         if name in self._local_files:
             await self._threads.run(shutil.copyfile, self._area.wal / name, file)
-            await self._threads.run(shutil.chown, file, self._live.user)
+            await self._threads.run(name_service.set_owner, file, self._live.user)
         else:
             await self._tool.run("archive-get", f"--pg1-path={data}", "--no-archive-async", name, str(file))
         self.fetched_segments += 1

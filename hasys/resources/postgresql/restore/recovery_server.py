@@ -7,7 +7,6 @@ port, and does not archive.
 from __future__ import annotations
 
 import shlex
-import shutil
 import signal
 import tempfile
 from collections.abc import Callable, Mapping
@@ -33,6 +32,7 @@ from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.standby_required_limits import required_limits
+from hasys.util import name_service
 
 POLL_SECONDS = 0.1
 """The interval between checks of the replay."""
@@ -126,7 +126,7 @@ class RecoveryServer(PostgresServer):
         threads = self.cluster.threads
         # A socket path is limited to about 100 bytes, which the staging area may exceed.
         with tempfile.TemporaryDirectory(prefix="hasys-recovery-", dir="/run") as sockets:
-            shutil.chown(sockets, self.cluster.user)
+            name_service.set_owner(sockets, self.cluster.user)
             self.cluster.sockets = (Path(sockets),)
             await threads.run(self._write_config, tool, files)
             limits: dict[str, int] = {}

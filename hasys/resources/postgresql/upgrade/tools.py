@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pwd
 import shutil
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -24,6 +23,7 @@ from hasys.resources.postgresql.local_instance_discovery import PostgresCluster,
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 from hasys.resources.postgresql.upgrade.locations import beside
+from hasys.util import name_service
 
 MAX_OUTPUT_BYTES = 1 << 16
 """The amount of a program's last output that is examined."""
@@ -127,7 +127,7 @@ def remove_tree(path: Path) -> None:
 
 def create_directory(directory: Path, user: str) -> None:
     """Create a directory that is private to ``user``. Missing parents belong to that user too, as in the packages."""
-    account = pwd.getpwnam(user)
+    account = name_service.find_user(user)
     for parent in reversed([parent for parent in directory.parents if not parent.exists()]):
         parent.mkdir()
         parent.chmod(0o755)

@@ -47,7 +47,7 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServ
 async def write_name(server: NameServer, name: str) -> None:
     credentials = DnsCredentials(str(server.key))
     records = await dns_query_and_update_client.query(SERVER_IP, name, credentials)
-    assert records.owner() is None
+    assert records.find_owner() is None
     await dns_query_and_update_client.replace_records(SERVER_IP, name, records, [NODE_IP], STAMP, 30, credentials)
 
 
@@ -58,7 +58,7 @@ async def test_name_covered_by_wildcard_is_written(server: NameServer) -> None:
         assert server.query(name) == [NODE_IP], kind
         assert (
             await dns_query_and_update_client.query(SERVER_IP, name, DnsCredentials(str(server.key)))
-        ).owner() == STAMP
+        ).find_owner() == STAMP
 
 
 async def test_foreign_records_and_newer_owner_are_not_overwritten(server: NameServer) -> None:

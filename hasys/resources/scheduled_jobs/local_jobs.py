@@ -1,0 +1,57 @@
+"""What the agent does with the scheduled jobs of this machine. Any user can write them, so a child process does it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+from hasys.comparison.machine import Account, Accounts, Machine
+from hasys.resources.scheduled_jobs import runs, timers
+from hasys.resources.scheduled_jobs.job_files import JobFiles
+from hasys.util import name_service
+
+
+class _JobOwners(Accounts):
+    """Omits the groups. A job needs only the existence of its user, which no remote source must confirm."""
+
+    def user(self, name: str) -> Account | None:
+        try:
+            return Account(name_service.find_user(name).pw_uid, ())
+        except KeyError:
+            return None
+
+
+class LocalJobs:
+    """The object in the child of a :class:`hasys.util.worker.Worker`. The methods block, and raise ``OSError``."""
+
+    def __init__(self, quarantine_dir: Path, root: str = "") -> None:
+        self._quarantine_dir, self._root = quarantine_dir, root
+        self._maintained: dict[str, tuple[list[str], JobFiles]] = {}
+
+    def is_maintained(self, group: str, selection: list[str]) -> bool:
+        """Return whether nothing has changed since :meth:`maintain`."""
+        previous, files = self._maintained.get(group, (None, None))
+        return files is not None and previous == selection and not files.machine.has_changed()
+
+    def maintain(self, group: str, selection: list[str]) -> None:
+        """Restore the gates of a group. The caller holds the lock of the job files."""
+        _, files = self._maintained.pop(group, None) or (None, self._open(group))
+        files.maintain(selection)
+        self._maintained[group] = selection, files
+
+    def forget(self, group: str) -> None:
+        self._maintained.pop(group, None)
+
+    def name_runs(self, group: str, activity: runs.Activity) -> dict[str, str]:
+        return runs.name_runs(self._open(group).machine, group, activity)
+
+    def start_timer(self, group: str, name: str) -> None:
+        timers.start_timer(self._open(group), name)
+
+    def list_services(self, group: str, names: Collection[str]) -> list[str]:
+        return timers.list_services(self._open(group), names)
+
+    def _open(self, group: str) -> JobFiles:
+        machine = Machine(self._root, _JobOwners())
+        machine.begin_pass(())
+        return JobFiles(group, self._quarantine_dir, machine)
