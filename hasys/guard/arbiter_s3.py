@@ -21,7 +21,7 @@ from urllib.parse import quote, urlsplit
 from hasys.config.arbiter import CA_FILE, CREDENTIALS_FILE, ArbiterLocation, parse_credentials
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.util.files import check_private
+from hasys.util.files import check_private, read_regular
 from hasys.util.verifying_tls import create_verifying_context
 
 MAX_BODY_BYTES = 64 * 1024
@@ -144,7 +144,7 @@ class S3Connection:
 def _load_credentials(file: Path) -> tuple[str, str]:
     try:
         check_private(file)
-        return parse_credentials(file.read_bytes(), file)
+        return parse_credentials(read_regular(file), file)
     except OSError as e:
         raise Refused(
             msg(

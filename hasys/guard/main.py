@@ -64,7 +64,7 @@ from hasys.linux.sd_notify import ALIVE, READY, Notifier, inherited_fds
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import LogSource, escape_to_one_line, format_json_line
-from hasys.util.files import ensure_private_directory
+from hasys.util.files import ensure_private_directory, read_regular
 from hasys.util.role_lock import RoleLock
 
 MAX_NOTIFY_INTERVAL_SECONDS = 3.0
@@ -167,7 +167,7 @@ class GuardProcess:
         deps = GuardDependencies(
             cluster=config.cluster_id,
             node=config.name,
-            key=parse_secret(config.node_secret.read_bytes()),
+            key=parse_secret(read_regular(config.node_secret)),
             version=hasys.__version__,
             agent_grace=config.initial_cluster_timing().agent_grace,
             clock=self.clock,

@@ -24,6 +24,7 @@ from hasys.lease.wire import parse_secret
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util.files import read_regular
 
 _REMOVE: Mapping[str, Any] = {}
 """The content, compared by identity, that makes the writer of the sole-owner records remove its file."""
@@ -49,7 +50,7 @@ class NodePolicySource:
         if config.policy == GATEWAY:
             self._records = gateway.load_records(self._records_path, config.ownership_tokens_path)
         self._may_have_records = config.policy == GATEWAY or records.exists(self._records_path)
-        self._secret = parse_secret(config.lease_secret.read_bytes()) if config.policy == GATEWAY else b""
+        self._secret = parse_secret(read_regular(config.lease_secret)) if config.policy == GATEWAY else b""
         self._records_writer: FileWriter | None = None
         self._loader: WorkerThread[None, NodeConfig | Refused] | None = None
         self._prober: KernelAddressProber | None = None
@@ -62,7 +63,7 @@ class NodePolicySource:
     def _read_settings(self, _: None) -> NodeConfig | Refused:
         config = load(self.config.path)
         if config.policy == GATEWAY:
-            self._secret = parse_secret(config.lease_secret.read_bytes())
+            self._secret = parse_secret(read_regular(config.lease_secret))
         return config
 
     def provide(self, deps: GuardDependencies, config: NodeConfig) -> None:

@@ -16,13 +16,13 @@ from hasys.lease.wire import parse_secret
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util import encryption
-from hasys.util.files import PUBLIC_MODE, replace_files
+from hasys.util.files import PUBLIC_MODE, read_regular, replace_files
 
 _FILE_MODES = {CREDENTIALS_FILE: 0o600, CA_FILE: PUBLIC_MODE}
 
 
 def _derive_key(config: NodeConfig) -> bytes:
-    return hmac.digest(parse_secret(config.lease_secret.read_bytes()), b"hasys arbiter files 1", "sha256")
+    return hmac.digest(parse_secret(read_regular(config.lease_secret)), b"hasys arbiter files 1", "sha256")
 
 
 def seal(config: NodeConfig, files: Mapping[str, str]) -> str:

@@ -20,6 +20,7 @@ from hasys.model.certificate_names import ca_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
+from hasys.util.files import read_regular
 
 _Field = TypeVar("_Field")
 EXPIRY_WARNING_SECONDS = 60 * 86_400.0
@@ -58,7 +59,7 @@ def read_names(certificate: Path) -> set[str]:
     The result also contains ``self-signed`` if the subject is the issuer.
     """
     try:
-        der = _first_certificate_der(certificate.read_text("ascii"))
+        der = _first_certificate_der(read_regular(certificate).decode("ascii"))
         signed_part = _children(_children(_children(der)[0][1])[0][1])
         issuer, _, subject = (content for _, content in signed_part[3 if signed_part[0][0] == _VERSION else 2 :][:3])
         names = [_children(_children(part)[0][1])[1][1] for _, part in _children(subject)]
@@ -119,7 +120,7 @@ def is_same_cluster(ca: Path, other_ca: Path) -> bool:
 
 def _read(certificate: Path, parse: Callable[[bytes], _Field]) -> _Field:
     try:
-        return parse(certificate.read_bytes())
+        return parse(read_regular(certificate))
     except OSError as e:
         raise ConfigRefused(f"{certificate}: {e.strerror}") from None
     except (ValueError, IndexError):

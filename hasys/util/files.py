@@ -34,9 +34,7 @@ def read_regular(path: Path, max_bytes: int | None = MAX_TEXT_BYTES) -> bytes:
 
     A pipe would block, and merely opening a device can have effects. A link to /dev/null counts as an empty file.
     """
-    mode = path.stat().st_mode
-    if not (stat.S_ISREG(mode) or stat.S_ISDIR(mode) or os.path.realpath(path) == os.devnull):
-        raise OSError(errno.EINVAL, msg("files.not_regular", "not a regular file"), str(path))
+    check_regular(path)
     with open(path, "rb", opener=_open_despite_lease) as file:
         if max_bytes is None:
             return file.read() or b""
@@ -46,6 +44,13 @@ def read_regular(path: Path, max_bytes: int | None = MAX_TEXT_BYTES) -> bytes:
                 return bytes(content)
             content += part
     raise OSError(errno.EFBIG, msg("files.too_large", "larger than {limit} bytes", limit=max_bytes), str(path))
+
+
+def check_regular(path: Path) -> None:
+    """Raise ``OSError`` if a path is missing, a pipe or a device. Call this before a library opens a user's file."""
+    mode = path.stat().st_mode
+    if not (stat.S_ISREG(mode) or stat.S_ISDIR(mode) or os.path.realpath(path) == os.devnull):
+        raise OSError(errno.EINVAL, msg("files.not_regular", "not a regular file"), str(path))
 
 
 def open_without_blocking(path: str, flags: int) -> int:

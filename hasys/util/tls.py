@@ -11,6 +11,7 @@ from hasys.model import key_generation
 from hasys.model.certificate_names import ca_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.util.files import check_regular
 
 NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # X509_V_FLAG_NO_CHECK_TIME, X509_VERIFY_PARAM_set_flags(3)
 
@@ -36,6 +37,8 @@ def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
+    for file in (ca, certificate, key):
+        check_regular(file)
     context.load_verify_locations(ca)
     context.load_cert_chain(certificate, key)
     context.verify_flags |= NO_CHECK_TIME

@@ -12,7 +12,7 @@ import grpc
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused
 from hasys.util.certificate_validity import is_out_of_date
-from hasys.util.files import signature
+from hasys.util.files import read_regular, signature
 from hasys.util.tls import tls_context
 
 log = logging.getLogger(__name__)
@@ -117,7 +117,7 @@ class TlsIdentity:
 def read_pem(field: str, path: Path) -> bytes:
     """Return the contents of a PEM file. Raise ``ConfigRefused``, naming the field and the file, on failure."""
     try:
-        data = path.read_bytes()
+        data = read_regular(path)
     except OSError as e:
         raise ConfigRefused(concat(field, ": ", path, ": ", e.strerror)) from None
     if b"-----BEGIN " not in data:

@@ -30,6 +30,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Conflict, NotFound, Refused
 from hasys.model.log_format import escape_to_one_line
 from hasys.store.state_machine import ClusterStateMachine
+from hasys.util.files import read_regular
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -197,7 +198,7 @@ class DifferencesService:
     @cached_property
     def _digest_key(self) -> bytes:
         """The key of the digests. The leader distributes it, because nodes without a store lack the lease secret."""
-        return hmac.digest(parse_secret(self._secret.read_bytes()), b"digests of the comparison of nodes", "sha256")
+        return hmac.digest(parse_secret(read_regular(self._secret)), b"digests of the comparison of nodes", "sha256")
 
     def _receive(self, reports: _GroupReports, node: str, report: api.GroupFacts) -> bool:
         """Keep a node's facts, and return False if the node refers to facts that this leader does not have."""

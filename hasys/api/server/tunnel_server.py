@@ -36,6 +36,7 @@ from hasys.model.certificate_names import FIXED
 from hasys.model.errors import HasysError
 from hasys.portable import IS_WINDOWS, sockets
 from hasys.util.certificate_validity import LIFETIME_POLICY, read_attribute
+from hasys.util.files import read_regular
 from hasys.util.tls import peer_role
 
 MAX_PER_CERTIFICATE = 64
@@ -126,7 +127,7 @@ class TunnelServer:
     def _is_own_administrator(self, pem: bytes) -> bool:
         """A certificate with a fixed lifetime must end on its date, wherever it is installed."""
         file = self._config.path.parent.parent / "client" / "client.crt"
-        return file.read_bytes().split() == pem.split() and read_attribute(file, LIFETIME_POLICY) != FIXED
+        return read_regular(file).split() == pem.split() and read_attribute(file, LIFETIME_POLICY) != FIXED
 
     async def _serve(self, remote: Stream, caller: AuthContext) -> None:
         name = f"hasys-caller-{secrets.token_hex(16)}"

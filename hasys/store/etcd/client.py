@@ -15,6 +15,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable, Unknown
 from hasys.model.timing import format_seconds
 from hasys.store.etcd.v3 import rpc_pb2 as pb
+from hasys.util.files import read_regular
 
 log = logging.getLogger(__name__)
 
@@ -237,7 +238,7 @@ class EtcdClient:
                 self._channels[endpoint] = grpc.aio.insecure_channel(endpoint, _CHANNEL_OPTIONS)
             else:
                 credentials = grpc.ssl_channel_credentials(
-                    self._tls.ca.read_bytes(), self._tls.key.read_bytes(), self._tls.certificate.read_bytes()
+                    read_regular(self._tls.ca), read_regular(self._tls.key), read_regular(self._tls.certificate)
                 )
                 self._channels[endpoint] = grpc.aio.secure_channel(endpoint, credentials, _CHANNEL_OPTIONS)
         return self._channels[endpoint]

@@ -29,6 +29,7 @@ from hasys.store.leader.duplicate_members import DuplicateDetector
 from hasys.store.leader.guard_reachability import PathReportTracker
 from hasys.store.leader.lease_sockets import DatagramSockets, Route
 from hasys.store.shared_ports import SharedPorts
+from hasys.util.files import read_regular
 
 log = logging.getLogger(__name__)
 
@@ -78,7 +79,7 @@ class LeaseServer:
         *,
         key_generation: int = 0,
     ) -> None:
-        secret = wire.parse_secret(config.lease_secret.read_bytes())
+        secret = wire.parse_secret(read_regular(config.lease_secret))
         self.config = config
         self.refused: Counter[str] = Counter()
         """The number of refused datagrams by reason."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 import shutil
 import signal
@@ -200,21 +201,15 @@ async def test_cluster_over_its_quota_moves_to_its_own_process(machine: Machine)
 async def test_store_that_blocks_is_reported_as_hung_while_its_neighbor_votes(machine: Machine) -> None:
     shop, stuck = machine.add("shop"), machine.add("stuck")
     await machine.wait_for(states.READY, shop, stuck)
-    secret = stuck.witness.key
-    content = secret.read_bytes()
-    secret.unlink()
-    os.mkfifo(secret, 0o600)  # Reading it blocks, like a file on a hung file system.
-    machine.registry.write_link("stuck", stuck.witness.path)
-    await shop.stop("n1")
+    with stuck.witness.key.open("rb") as key:
+        fcntl.fcntl(key, fcntl.F_SETSIG, signal.SIGURG)  # Unlike SIGIO, it is ignored.
+        fcntl.fcntl(key, fcntl.F_SETLEASE, fcntl.F_WRLCK)  # Opening it blocks, like a file on a hung file system.
+        machine.registry.write_link("stuck", stuck.witness.path)
+        await shop.stop("n1")
 
-    await machine.wait_for(states.HUNG, stuck)
+        await machine.wait_for(states.HUNG, stuck)
 
-    await shop.write()
-    writer = os.open(secret, os.O_WRONLY | os.O_NONBLOCK)
-    secret.unlink()
-    secret.touch(0o600)
-    secret.write_bytes(content)
-    os.close(writer)
+        await shop.write()
     await machine.wait_for(states.READY, stuck)
     assert machine.status(stuck).pid != machine.status(shop).pid
     assert machine.starts(shop) == 1

@@ -54,6 +54,7 @@ from hasys.resources.postgresql.local_instance_discovery import SettingsError, f
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
 from hasys.resources.postgresql.settings import address_for_hba
 from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.util.files import read_regular
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -121,7 +122,7 @@ def derive_replication_password(secret: Path, group: str, name: str) -> str:
     Every voting node derives the same password, so it is never stored.
     """
     try:
-        key = parse_secret(secret.read_bytes())
+        key = parse_secret(read_regular(secret))
     except OSError as e:
         raise Refused(
             msg(
