@@ -10,7 +10,7 @@ import asyncio
 import concurrent.futures
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -113,9 +113,9 @@ class RaftEngine:
         """Serve until cancelled. Raises :class:`DiskFailed`, or any other exception, if the engine cannot continue."""
         loop = asyncio.get_running_loop()
         self._failure = loop.create_future()
-        directory: LogDirectory | None = None
+        cleanup = ExitStack()  # A cancelled call still takes the lock, but its result is lost.
         try:
-            directory = await loop.run_in_executor(self._disk_thread, self._lock_data_dir)
+            directory = await loop.run_in_executor(self._disk_thread, self._lock_data_dir, cleanup)
             startup = await loop.run_in_executor(self._disk_thread, self._prepare, directory)
             opened = await loop.run_in_executor(self._disk_thread, open_journal, directory)
             if opened.loss_reason:
@@ -136,8 +136,7 @@ class RaftEngine:
             self._core, self._cached_proof = None, ()
             self._proposals.shut_down()
             await asyncio.shield(loop.run_in_executor(None, self._disk_thread.shutdown))
-            if directory is not None:
-                directory.close()
+            cleanup.close()
 
     async def propose(self, command: bytes, *, timeout: float) -> ApplyResult:
         started = asyncio.get_running_loop().time()
@@ -346,9 +345,10 @@ class RaftEngine:
         return self._transport.refused_connection_count if self._transport is not None else 0
 
     # ------------------------------------------------------------ serving
-    def _lock_data_dir(self) -> LogDirectory:
+    def _lock_data_dir(self, cleanup: ExitStack) -> LogDirectory:
         """Open and lock the data directory. Two processes on one journal would each assume that they own it."""
         directory = LogDirectory(self._data_dir)
+        cleanup.callback(directory.close)
         if not directory.try_lock():
             raise Refused(msg("raft.data_dir_in_use", "{path} is in use by another store process", path=self._data_dir))
         directory.check_writable()

@@ -13,6 +13,7 @@ import ssl
 import struct
 import threading
 from collections.abc import AsyncIterator, Coroutine
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
@@ -23,6 +24,7 @@ from hasys.model.errors import ConfigRefused, Refused, Unavailable
 from hasys.model.timing import PROFILES
 from hasys.store.log import proposals
 from hasys.store.log.connections import MAX_FRAME_BYTES, FrameReader, encode_frame
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor, ListenError
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.engine import DiskFailed, RaftEngine
@@ -228,6 +230,19 @@ async def test_second_engine_on_same_directory_is_refused(cluster: Cluster) -> N
     second = RaftEngine(config, PROFILES["default"], RecordingMachine(), data_dir=config.data_dir)
     with pytest.raises(Refused, match=pattern("raft.data_dir_in_use")):
         await second.run()
+
+
+async def test_engine_that_stops_while_it_takes_the_lock_releases_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The process of a shared witness outlives its stores."""
+    config, loop = Cluster(tmp_path).config("n1"), asyncio.get_running_loop()
+    engine = RaftEngine(config, PROFILES["default"], RecordingMachine(), data_dir=config.data_dir)
+    running = asyncio.create_task(engine.run())
+    monkeypatch.setattr(LogDirectory, "check_writable", lambda _: loop.call_soon_threadsafe(running.cancel))
+    await asyncio.wait([running])
+    with closing(LogDirectory(config.data_dir)) as directory:
+        assert directory.try_lock()
 
 
 async def test_unwritable_directory_stops_engine_and_is_named_in_error(tmp_path: Path) -> None:
