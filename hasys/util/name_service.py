@@ -142,13 +142,16 @@ def list_user_names() -> list[str]:
 def list_groups(user: User) -> tuple[int, ...]:
     """Return the IDs of a user's groups, beginning with the primary one.
 
-    If the user database has never answered, only /etc/group counts, as it does for the C library when a source fails.
+    If the user database has never answered, only /etc/group counts for a local user, as it does for the C library when
+    a source fails. For any other user, whose access usually depends on remote groups, raise :class:`NoAnswer`.
     """
     local = [int(row[2]) for row in _read_entries("group") if user.pw_name in row[3].split(",")]
     is_local = set(_list_sources("group")) <= {"files", "systemd"}
     version = signature(ETC / "group"), time.monotonic() // _LOCAL_REFRESH_SECONDS
-    answer = (_ask_local_groups(user.pw_name, version) if is_local else _database.ask("initgroups", user.pw_name)) or ""
-    others = [int(word) for word in answer.removeprefix(user.pw_name).split() if word.isdecimal()]
+    answer = _ask_local_groups(user.pw_name, version) if is_local else _database.ask("initgroups", user.pw_name)
+    if answer is None and not is_local and not _select(_read_entries("passwd"), user.pw_name):
+        raise NoAnswer(user.pw_name)
+    others = [int(word) for word in (answer or "").removeprefix(user.pw_name).split() if word.isdecimal()]
     return tuple(
         dict.fromkeys((user.pw_gid, *others, *(local if is_local or not answer or _database.is_silent else ())))
     )

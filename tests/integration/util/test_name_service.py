@@ -82,6 +82,13 @@ def test_local_user_starts_during_an_outage(silence: Callable[[], None], monkeyp
         assert arguments == ["--reuid=app", "--regid=app", f"--groups={groups}"]
 
 
+def test_remote_user_does_not_start_without_its_groups(silence: Callable[[], None]) -> None:
+    kim = find_user("kim")
+    silence()
+    with pytest.raises(NoAnswer, match=pattern("name_service.no_answer", name="kim")):
+        list_groups(kim)
+
+
 def test_outage_is_named_and_processes_do_not_pile_up(silence: Callable[[], None]) -> None:
     silence()
     for name in ["kim"] * 3 + [f"user{number}" for number in range(2 * name_service.MAX_QUERIES)]:
