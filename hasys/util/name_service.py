@@ -37,7 +37,7 @@ SHORT_TIMEOUT_SECONDS = 1.0
 QUERY_SECONDS = 60.0
 """How long getent may run. A slow answer still serves the next caller."""
 MAX_QUERIES = 8
-"""The number of getent processes that may wait for the user database at a time."""
+"""The number of getent processes that may wait for a silent user database at a time."""
 _LOCAL_REFRESH_SECONDS = 60.0
 _NOT_FOUND = 2
 
@@ -78,7 +78,7 @@ class _UserDatabase:
     def ask(self, *question: str) -> str | None:
         """Return the output of getent, which is empty if there is no entry, or None if there has been no answer."""
         with self._lock:
-            if question not in self._queries and len(self._queries) < MAX_QUERIES:
+            if question not in self._queries and not (self.is_silent and len(self._queries) >= MAX_QUERIES):
                 self._queries[question] = threading.Event(), time.monotonic()
                 threading.Thread(target=self._query, args=question, name="getent", daemon=True).start()
             query = self._queries.get(question)

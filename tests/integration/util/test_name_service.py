@@ -6,12 +6,14 @@ import fcntl
 import grp
 import os
 import pwd
+import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from hasys.util import name_service
+from hasys.util import commands, name_service
 from hasys.util.name_service import NoAnswer, find_group, find_user, list_groups
 from tests.support.messages import pattern
 from tests.support.name_service import replace_name_service
@@ -87,6 +89,16 @@ def test_remote_user_does_not_start_without_its_groups(silence: Callable[[], Non
     silence()
     with pytest.raises(NoAnswer, match=pattern("name_service.no_answer", name="kim")):
         list_groups(kim)
+
+
+def test_many_questions_at_once_are_all_answered(silence: Callable[[], None], monkeypatch: pytest.MonkeyPatch) -> None:
+    """A failover starts all groups at the same time."""
+    barrier = threading.Barrier(name_service.MAX_QUERIES + 1, timeout=60)
+    run = commands.run
+    monkeypatch.setattr(commands, "run", lambda *args, **kwargs: (barrier.wait(), run(*args, **kwargs))[1])
+    with ThreadPoolExecutor(barrier.parties) as threads:
+        lookups = [threads.submit(find_user, f"user{number}") for number in range(barrier.parties)]
+    assert {type(lookup.exception()) for lookup in lookups} == {KeyError}
 
 
 def test_outage_is_named_and_processes_do_not_pile_up(silence: Callable[[], None]) -> None:
