@@ -38,7 +38,10 @@ QUERY_SECONDS = 60.0
 """How long getent may run. A slow answer still serves the next caller."""
 MAX_QUERIES = 8
 """The number of getent processes that may wait for a silent user database at a time."""
-_LOCAL_REFRESH_SECONDS = 60.0
+FRESH_SECONDS = 2.0
+"""How long an entry is reused without a new query, unless a local file changes."""
+_LOCAL_FRESH_SECONDS = 60.0
+"""The same for a user's groups without remote sources, which spares each run of a monitor's script a process."""
 _NOT_FOUND = 2
 
 User = pwd.struct_passwd
@@ -73,10 +76,16 @@ class _UserDatabase:
         """Whether a caller has waited in vain, and no answer has arrived since."""
         self._lock = threading.Lock()
         self._answers: dict[tuple[str, ...], str] = {}
+        self._origins: dict[tuple[str, ...], tuple[object, float]] = {}
+        """For each answer, the version of the local files and the time at which its query began."""
         self._queries: dict[tuple[str, ...], tuple[threading.Event, float]] = {}
 
-    def ask(self, *question: str) -> str | None:
+    def ask(self, *question: str, is_local: bool = False) -> str | None:
         """Return the output of getent, which is empty if there is no entry, or None if there has been no answer."""
+        version, asked_at = self._origins.get(question, (None, 0.0))
+        is_recent = time.monotonic() - asked_at < (_LOCAL_FRESH_SECONDS if is_local else FRESH_SECONDS)
+        if is_recent and version == _read_local_version() and (answer := self._answers.get(question)):
+            return answer
         with self._lock:
             if question not in self._queries and not (self.is_silent and len(self._queries) >= MAX_QUERIES):
                 self._queries[question] = threading.Event(), time.monotonic()
@@ -96,11 +105,12 @@ class _UserDatabase:
 
     def _query(self, *question: str) -> None:
         try:
+            origin = _read_local_version(), time.monotonic()
             result = commands.run(
                 ("getent", "--", *question), timeout=QUERY_SECONDS, check=False, max_output_bytes=MAX_TEXT_BYTES
             )
             self._answers[question] = "" if result.status == _NOT_FOUND else result.check().exact_stdout
-            self.is_silent = False
+            self._origins[question], self.is_silent = origin, False
         except (OSError, ValueError) as error:
             log.warning("cannot query the user database: %s", error)
         finally:
@@ -147,20 +157,13 @@ def list_groups(user: User) -> tuple[int, ...]:
     """
     local = [int(row[2]) for row in _read_entries("group") if user.pw_name in row[3].split(",")]
     is_local = set(_list_sources("group")) <= {"files", "systemd"}
-    version = signature(ETC / "group"), time.monotonic() // _LOCAL_REFRESH_SECONDS
-    answer = _ask_local_groups(user.pw_name, version) if is_local else _database.ask("initgroups", user.pw_name)
+    answer = _database.ask("initgroups", user.pw_name, is_local=is_local)
     if answer is None and not is_local and not _select(_read_entries("passwd"), user.pw_name):
         raise NoAnswer(user.pw_name)
     others = [int(word) for word in (answer or "").removeprefix(user.pw_name).split() if word.isdecimal()]
     return tuple(
         dict.fromkeys((user.pw_gid, *others, *(local if is_local or not answer or _database.is_silent else ())))
     )
-
-
-@lru_cache(maxsize=64)
-def _ask_local_groups(user: str, version: object) -> str | None:
-    """Spare a machine without remote sources a process for each run of a monitor's script."""
-    return _database.ask("initgroups", user)
 
 
 def setpriv_arguments(uid: int, gid: int, groups: Sequence[int]) -> list[str]:
@@ -223,6 +226,10 @@ def _list_sources(database: str) -> list[str]:
 
 def _read_entries(database: str) -> list[list[str]]:
     return _parse_entries(database, _read(database))
+
+
+def _read_local_version() -> object:
+    return signature(ETC / "passwd"), signature(ETC / "group")
 
 
 def _read(name: str) -> str:

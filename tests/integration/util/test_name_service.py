@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import grp
+import math
 import os
 import pwd
 import threading
@@ -36,6 +37,7 @@ def silence(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Callabl
         monkeypatch.setattr(name_service, "SHORT_TIMEOUT_SECONDS", seconds)
 
     set_timeouts(60)
+    monkeypatch.setattr(name_service, "FRESH_SECONDS", 0)
     with (tmp_path / "outage").open("w") as lock:
         yield lambda: fcntl.flock(lock, fcntl.LOCK_EX) or set_timeouts(0.01)
     finish_queries()
@@ -99,6 +101,19 @@ def test_many_questions_at_once_are_all_answered(silence: Callable[[], None], mo
     with ThreadPoolExecutor(barrier.parties) as threads:
         lookups = [threads.submit(find_user, f"user{number}") for number in range(barrier.parties)]
     assert {type(lookup.exception()) for lookup in lookups} == {KeyError}
+
+
+def test_fresh_answer_is_reused_unless_it_is_negative_or_a_local_file_changes(
+    silence: Callable[[], None], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(name_service, "FRESH_SECONDS", math.inf)
+    for _ in range(2):
+        find_user("kim")
+        with pytest.raises(KeyError):
+            find_user("lee")
+    (tmp_path / "group").write_text("")
+    find_user("kim")
+    assert (tmp_path / "calls").read_text().split()[1::2] == ["kim", "lee", "lee", "kim"]
 
 
 def test_outage_is_named_and_processes_do_not_pile_up(silence: Callable[[], None]) -> None:
