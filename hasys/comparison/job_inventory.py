@@ -99,7 +99,7 @@ def _list_cron_lines(machine: Machine) -> Iterator[LocalJob]:
         user = names.crontab_user(path)
         if not (machine.user(user) if user else _is_trusted(machine, file)):
             continue
-        for line in Crontab(machine.read_text(file), user, home_of).jobs:
+        for line in Crontab(machine.read_text(file), user, machine.home_of).jobs:
             command = line.expanded_command
             yield LocalJob(f"{path}:{line.id}", file, line.group, line.schedule, line.user, command, line=line)
 

@@ -71,6 +71,9 @@ class Accounts:
         others = sorted(self.group_name(gid) for gid in os.getgrouplist(name, user.pw_gid) if gid != user.pw_gid)
         return Account(user.pw_uid, (self.group_name(user.pw_gid), *others))
 
+    def home_of(self, name: str) -> str:
+        return os.path.expanduser(f"~{name}")
+
     def group_id(self, name: str) -> int | None:
         try:
             return grp.getgrnam(name).gr_gid
@@ -235,6 +238,9 @@ class Machine:
     # ------------------------------------------------------------ accounts
     def user(self, name: str) -> Account | None:
         return self.memoize(("user", name), lambda: self._accounts.user(name))
+
+    def home_of(self, name: str) -> str:
+        return self.memoize(("home", name), lambda: self._accounts.home_of(name))
 
     def group_id(self, name: str) -> int | None:
         return self.memoize(("group", name), lambda: self._accounts.group_id(name))

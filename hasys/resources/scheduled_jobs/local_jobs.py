@@ -12,13 +12,27 @@ from hasys.util import name_service
 
 
 class _JobOwners(Accounts):
-    """Omits the groups. A job needs only the existence of its user, which no remote source must confirm."""
+    """Omits the groups, and outlasts a silent user database, so that one user's crontab cannot stop all jobs."""
 
     def user(self, name: str) -> Account | None:
         try:
             return Account(name_service.find_user(name).pw_uid, ())
         except KeyError:
             return None
+        except name_service.NoAnswer:  # A gate does no harm in a crontab that cron ignores.
+            return Account(-1, ())
+
+    def home_of(self, name: str) -> str:
+        try:
+            return name_service.find_user(name).pw_dir
+        except (KeyError, name_service.NoAnswer):
+            return f"~{name}"
+
+    def user_name(self, uid: int) -> str:
+        try:
+            return name_service.find_user(uid).pw_name
+        except (KeyError, name_service.NoAnswer):
+            return str(uid)
 
 
 class LocalJobs:
