@@ -32,7 +32,7 @@ from hasys.util import commands, worker_child
 from hasys.util.worker_child import HEADER, MAX_MEMORY_BYTES, NOTE_BYTES
 
 STALL_SECONDS = 45.0
-"""The time that a call may spend on one file or lookup. It exceeds the timeouts of the programs that calls run."""
+"""The time that a call may spend on one file or lookup. A program that it runs counts as one file."""
 CALL_SECONDS = 300.0
 _POLL_SECONDS = 1.0
 

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 
 from hasys.comparison.machine import Account, Accounts, Machine
 from hasys.resources.scheduled_jobs import runs, timers
 from hasys.resources.scheduled_jobs.job_files import JobFiles
-from hasys.util import name_service
+from hasys.util import name_service, systemd
+
+SYSTEMCTL_SECONDS = 30.0
+"""Less than the time after which the child is killed, because it would forget that systemd must reload."""
 
 
 class _JobOwners(Accounts):
@@ -40,7 +44,7 @@ class LocalJobs:
 
     def __init__(self, quarantine_dir: Path, root: str = "") -> None:
         self._quarantine_dir, self._root = quarantine_dir, root
-        self._maintained: dict[str, tuple[list[str], JobFiles]] = {}
+        self._maintained: dict[str, tuple[list[str] | None, JobFiles]] = {}
 
     def is_maintained(self, group: str, selection: list[str]) -> bool:
         """Return whether nothing has changed since :meth:`maintain`."""
@@ -49,7 +53,8 @@ class LocalJobs:
 
     def maintain(self, group: str, selection: list[str]) -> None:
         """Restore the gates of a group. The caller holds the lock of the job files."""
-        _, files = self._maintained.pop(group, None) or (None, self._open(group))
+        _, files = self._maintained.get(group) or (None, self._open(group))
+        self._maintained[group] = None, files  # After a failure, it still knows whether a reload is due.
         files.maintain(selection)
         self._maintained[group] = selection, files
 
@@ -68,4 +73,4 @@ class LocalJobs:
     def _open(self, group: str) -> JobFiles:
         machine = Machine(self._root, _JobOwners())
         machine.begin_pass(())
-        return JobFiles(group, self._quarantine_dir, machine)
+        return JobFiles(group, self._quarantine_dir, machine, partial(systemd.control, timeout=SYSTEMCTL_SECONDS))
