@@ -127,8 +127,6 @@ class ConfigFileDriver(Driver):
                 is_edited = snapshot.digest != snapshot.written_digest and snapshot.content != self._desired_content()
                 if snapshot.content is not None and is_edited:
                     await self._validate_and_save_edit(snapshot.content)
-        self._in_thread = partial(to_thread.run_sync, limiter=anyio.CapacityLimiter(1))
-        """A file on a mount that hangs must not use up the threads that the other drivers need."""
         self._is_watching = False
         self._paths.delete_record()
 
