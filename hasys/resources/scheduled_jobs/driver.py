@@ -28,7 +28,7 @@ from hasys.resources.scheduled_jobs.local_jobs import LocalJobs
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.util.files import replace_symlink
 from hasys.util.waiting import Attempts
-from hasys.util.worker import Worker
+from hasys.util.worker import Worker, WorkerFailed
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -79,6 +79,8 @@ class ScheduledJobsDriver(Driver):
         """The timers that were started. One that the administrator stops afterwards stays stopped."""
         self._activity = runs.Activity()
         self._runs = runs.Runs()
+        self._has_names = True
+        """Whether the child has named the runs of ``_activity``."""
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         cgroup = self._paths.cgroup
@@ -95,7 +97,7 @@ class ScheduledJobsDriver(Driver):
         if isinstance(previous, ScheduledJobsDriver):
             self._gate.take_over(previous._gate)
             self._reported_epoch = previous._reported_epoch
-            self._activity, self._runs = previous._activity, previous._runs
+            self._activity, self._runs, self._has_names = previous._activity, previous._runs, previous._has_names
 
     async def run(self) -> None:
         self._report()
@@ -104,33 +106,48 @@ class ScheduledJobsDriver(Driver):
                 if not await self.adopt():
                     await anyio.sleep(OPEN_DELAY_SECONDS)
                     await self._open_gate()
-                await self._watch_runs(await self._check_timers())
+                try:
+                    problems = await self._check_timers()
+                except (WorkerFailed, OSError) as error:  # A switchover must still wait for the runs in progress.
+                    problems = [_describe_failure(error)]
+                await self._watch_runs(problems)
             except (HasysError, OSError) as error:
-                message = msg("jobs.cannot_run", "the scheduled jobs cannot run: {error}", error=error)
-                self.set_state(State.RUNNING, message, degraded=not self._link.exists())
+                self.set_state(State.RUNNING, _describe_failure(error), degraded=not self._link.exists())
                 await anyio.sleep(OPEN_DELAY_SECONDS)
 
     async def _watch_runs(self, problems: list[str]) -> None:
         """Keep the status current until the timers are due for a check, or the gate has ended."""
-        for _ in range(round(CHECK_SECONDS / POLL_SECONDS)):
-            await self._update_runs()
+        for poll in range(round(CHECK_SECONDS / POLL_SECONDS)):
+            await self._update_runs(retry=poll == 0 and not self._has_names)
             self._report(*problems)
             with anyio.move_on_after(POLL_SECONDS):
                 await self._gate.wait_for_exit()
                 return
 
-    async def _update_runs(self) -> None:
+    async def _update_runs(self, *, retry: bool = False) -> None:
         """Name the runs. Those that a fence has killed together with the gate stay listed."""
         activity = None
         try:
             activity = runs.read_activity(self._group)
-            if activity is not None and activity != self._activity:
-                is_idle = activity == runs.Activity()
-                schedules = {} if is_idle else await self._jobs.run(LocalJobs.name_runs, self._group, activity)
+            if activity is not None and (retry or activity != self._activity):
+                schedules = await self._name_runs(activity)
                 self._activity, self._runs = activity, self._runs.followed_by(schedules, anyio.current_time())
         except Exception:  # A file of any content must neither fail the resource nor keep it from stopping.
             log.exception("%s: cannot list the running jobs", self._group)
             self._activity, self._runs = activity or self._activity, runs.Runs()
+
+    async def _name_runs(self, activity: runs.Activity) -> dict[str, str]:
+        """Without the child, only a timer whose service has the same name can be recognized."""
+        schedules = {}
+        try:
+            if activity != runs.Activity():
+                schedules = await self._jobs.run(LocalJobs.name_runs, self._group, activity)
+            self._has_names = True
+        except (WorkerFailed, OSError) as error:
+            log.warning("%s: cannot list the running jobs: %s", self._group, error)
+            schedules = {name: "" for name in self._timers if name.removesuffix("timer") + "service" in activity.units}
+            self._has_names = False
+        return schedules
 
     def _report_interruptions(self) -> None:
         for job in self._runs.names:
@@ -185,10 +202,8 @@ class ScheduledJobsDriver(Driver):
         if pending := [name for name in self._timers if name not in self._started]:
             await to_thread.run_sync(self._maintain, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
         for name in pending:
-            try:
-                await self._jobs.run(
-                    LocalJobs.start_timer, self._group, name
-                )  # After a stop, it finds the gate closed.
+            try:  # A timer that the child starts after a stop finds the gate closed.
+                await self._jobs.run(LocalJobs.start_timer, self._group, name)
                 self._started.add(name)
             except OSError as error:
                 problems.append(msg("jobs.timer_failed", "cannot start {unit}: {error}", unit=name, error=error))
@@ -202,3 +217,7 @@ class ScheduledJobsDriver(Driver):
     def _maintain(self) -> None:
         with self._files.locked():
             self._jobs.call(LocalJobs.maintain, self._group, [*self._resource.spec.timers, *self._resource.spec.files])
+
+
+def _describe_failure(error: Exception) -> str:
+    return msg("jobs.cannot_run", "the scheduled jobs cannot run: {error}", error=error)
