@@ -197,13 +197,35 @@ async def test_cluster_over_its_quota_moves_to_its_own_process(machine: Machine)
     assert (machine.status(small).pid, machine.starts(small)) == (shared, 1)
 
 
+_BLOCKING_OPEN = """
+import fcntl, sys
+
+def wait_for_lock(event, arguments):
+    if event == "open" and str(arguments[0]).endswith({key!r}):
+        with open({lock!r}) as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH)
+
+sys.addaudithook(wait_for_lock)
+"""
+
+
+@pytest.fixture
+def key_lock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """While this file is locked, new processes block when they open a key of "stuck", as on a hung file system."""
+    (lock := tmp_path / "hook/lock").parent.mkdir()
+    lock.touch()
+    script = _BLOCKING_OPEN.format(key="/stuck/w/node.key", lock=str(lock))
+    lock.with_name("sitecustomize.py").write_text(script)
+    monkeypatch.setenv("PYTHONPATH", str(lock.parent), prepend=os.pathsep)
+    return lock
+
+
 @pytest.mark.deep
-async def test_store_that_blocks_is_reported_as_hung_while_its_neighbor_votes(machine: Machine) -> None:
+async def test_store_that_blocks_is_reported_as_hung_while_its_neighbor_votes(key_lock: Path, machine: Machine) -> None:
     shop, stuck = machine.add("shop"), machine.add("stuck")
     await machine.wait_for(states.READY, shop, stuck)
-    with stuck.witness.key.open("rb") as key:
-        fcntl.fcntl(key, fcntl.F_SETSIG, signal.SIGURG)  # Unlike SIGIO, it is ignored.
-        fcntl.fcntl(key, fcntl.F_SETLEASE, fcntl.F_WRLCK)  # Opening it blocks, like a file on a hung file system.
+    with key_lock.open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
         machine.registry.write_link("stuck", stuck.witness.path)
         await shop.stop("n1")
 

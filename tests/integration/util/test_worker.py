@@ -18,7 +18,7 @@ import pytest
 from anyio import to_thread
 
 from hasys.linux import syscalls
-from hasys.util import worker, worker_child
+from hasys.util import commands, worker, worker_child
 from hasys.util.worker import Worker, WorkerFailed
 from tests.support.messages import pattern
 
@@ -26,7 +26,8 @@ Start = Callable[[Callable[[], Any]], Worker[Any]]
 
 
 @pytest.fixture
-def start() -> Iterator[Start]:
+def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
+    monkeypatch.setattr(commands, "KILL_TIMEOUT_SECONDS", 60)  # The exit status must arrive on a busy machine too.
     workers: list[Worker[Any]] = []
     yield lambda create: workers.append(Worker(create)) or workers[-1]
     for each in workers:

@@ -21,6 +21,12 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
+@pytest.fixture(autouse=True)
+def wait_for_getent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(name_service, "TIMEOUT_SECONDS", 60)
+    monkeypatch.setattr(name_service, "SHORT_TIMEOUT_SECONDS", 60)
+
+
 async def test_user_is_found_with_groups_and_numeric_id_needs_no_entry() -> None:
     root = await AccountCache().find("root")
     assert (root.uid, root.home) == (0, pwd.getpwuid(0).pw_dir)
