@@ -38,6 +38,15 @@ class Manager:
         invite = ("manager", "invite", "office", "--ceiling", ceiling, "--yes", "--door-port", self.join_port)
         self._context = load_context(asyncio.run(join_manager(cluster.run_ok(*invite).splitlines()[-1], directory)))
         self._cluster = cluster
+        cluster.wait_until(self._is_known_to_n2, "n2 to apply the enrollment")
+
+    def _is_known_to_n2(self) -> bool:
+        """A node authorizes tasks by its own state, which on a follower may be a heartbeat behind."""
+        try:
+            self.call("kim", "List", api.ListTasksRequest(node="n2"), api.ListTasksResponse)
+        except Denied:
+            return False
+        return True
 
     def call(self, user, method, request, response=api.Task, elevated=False):
         async def call():
