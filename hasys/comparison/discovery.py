@@ -12,7 +12,7 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 
-from hasys.comparison import system_settings
+from hasys.comparison import system_settings, user_lookup
 from hasys.comparison.config_text import significant_lines
 from hasys.comparison.examination import LIMIT_SETTING, Examiner, References
 from hasys.comparison.libraries import find_libraries
@@ -22,6 +22,7 @@ from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code, is_in_library
 from hasys.comparison.software.search import PYTHON, SoftwareSearch
 from hasys.comparison.units import Unit, read_unit
+from hasys.model.difference_rules import USER_LOOKUP
 
 MAX_KEYS = 1500
 """The number of dependencies that one node discovers for one group."""
@@ -123,6 +124,9 @@ class Discovery:
         for name in sorted(locales) if len(locales) <= MAX_LOCALES else ():
             if "_" in name:  # C.utf8 belongs to the C library, and locale-archive is no locale.
                 self._add(f"locale:{name}")
+        # Samba checks passwords itself, but needs a system user for each of its own.
+        if (self.has_logins or "package:samba" in self.keys) and user_lookup.find_directories(self._machine):
+            self._add(USER_LOOKUP)
         for path in requirements.managed_paths:
             self._add_mounts(os.path.dirname(path))
             if is_below(path, "/etc", "/usr/local/etc"):
@@ -540,7 +544,7 @@ class Discovery:
     # ------------------------------------------------------------ accounts
     def _add_user(self, name: str) -> None:
         user = self._machine.user(name) if name else None
-        if user is None or user.uid == 0 or user.uid in _DYNAMIC_IDS:
+        if user is None or user.uid == 0 or user.uid in _DYNAMIC_IDS or self._moves_with_group("passwd", name):
             return
         self._add(f"user:{name}")
         if self._requirements.shares_files:
@@ -548,10 +552,21 @@ class Discovery:
         self._add_group(user.groups[0])
 
     def _add_group(self, name: str) -> None:
-        if (gid := self._machine.group_id(name)) and gid not in _DYNAMIC_IDS:
+        if (
+            (gid := self._machine.group_id(name))
+            and gid not in _DYNAMIC_IDS
+            and not self._moves_with_group("group", name)
+        ):
             self._add(f"group:{name}")
             if self._requirements.shares_files:
                 self._add(f"gid:{name}")
+
+    def _moves_with_group(self, database: str, name: str) -> bool:
+        """Add the directory service of an account, and return whether only the Active can look the account up."""
+        if not user_lookup.is_directory_account(self._machine, database, name):
+            return False
+        self._add(USER_LOOKUP)
+        return user_lookup.is_served_here(self._machine, self._requirements.units)
 
 
 def _split(text: str) -> list[str]:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import field
 from pathlib import Path
 
-from hasys.comparison import containers, processes, system_settings
+from hasys.comparison import containers, processes, system_settings, user_lookup
 from hasys.comparison.config_text import Digester, find_paths, parse_settings, significant_lines
 from hasys.comparison.later_accounts import read_password_hashes
 from hasys.comparison.libraries import find_libraries
@@ -25,7 +25,7 @@ from hasys.comparison.packages import PackageDatabase, hash_file
 from hasys.comparison.software.digests import SoftwareDigests
 from hasys.comparison.software.listing import DIST_INFO, find_metadata
 from hasys.comparison.units import read_unit
-from hasys.model.difference_rules import DEFAULT, NO_PASSWORD, UNLIMITED
+from hasys.model.difference_rules import DEFAULT, LOOKUP_SEPARATOR, NO_PASSWORD, UNLIMITED
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
 from hasys.util import certificate_validity
@@ -118,6 +118,7 @@ class Examiner:
             "uid": lambda name: _fact(value=user.uid if (user := machine.user(name)) else None),
             "group": lambda name: _fact(value=None if machine.group_id(name) is None else "exists"),
             "gid": lambda name: _fact(value=machine.group_id(name)),
+            "lookup": lambda _: _fact(value=LOOKUP_SEPARATOR.join(user_lookup.describe(machine))),
             "sysctl": lambda name: _fact(value=system_settings.read_sysctl(machine, name)),
             "system": self._examine_system,
             "locale": lambda name: _fact(value="installed" if name in system_settings.list_locales(machine) else None),

@@ -7,7 +7,7 @@ a newer package on the Standby is harmless, and an older one may be unable to re
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
 from datetime import UTC, datetime, timedelta
 
@@ -24,6 +24,8 @@ COVERAGE_PREFIXES = ("data:", "service:", "layer:", "compose:", "unprotected-job
 """The keys of what an application has outside its group. The remedy changes the group, not a node."""
 SOFTWARE_KEY = "software:"
 """The prefix of the keys for programs that no package provides."""
+USER_LOOKUP, LOOKUP_SEPARATOR = "lookup:users", "; "
+"""The key for the way in which users are looked up, and the separator of the settings in its value."""
 VALIDITY = ("not_before", "not_after")
 """The attributes with the dates of a certificate, in seconds since 1970."""
 _RENEWAL_FRACTION = 0.1
@@ -242,6 +244,32 @@ def _assess_user(active: NodeFact, standby: NodeFact) -> Assessment:
     return Assessment(msg("difference.groups", "groups {values}", values=groups), lacks_group)
 
 
+def _assess_lookup(active: NodeFact, standby: NodeFact) -> Assessment:
+    ours, theirs = (fact["value"].split(LOOKUP_SEPARATOR) for fact in (active, standby))
+    if lacking := [part for part in ours if part and part not in theirs]:
+        return Assessment(describe_lookup_gap(lacking, standby.node, active.node), is_breaking=True)
+    return Assessment(_contrast_attribute("value", active, standby), is_breaking=False)
+
+
+def describe_lookup_gap(lacking: Iterable[str], node: str, source: str) -> str:
+    """Describe the settings of a directory service that ``node`` lacks."""
+    return msg(
+        "difference.user_lookup",
+        "{node} does not look up users as {source} does, because it lacks {settings}; {advice}",
+        node=node, source=source, settings=", ".join(f'"{part}"' for part in lacking),
+        advice=advise_connecting(node, source),
+    )  # fmt: skip
+
+
+def advise_connecting(node: str, source: str) -> str:
+    return msg(
+        "difference.connect_directory",
+        "connect {node} to the same directory service as {source}, and create no local copies of its users; see "
+        "'hasys help protect-a-service'",
+        node=node, source=source,
+    )  # fmt: skip
+
+
 def _assess_password(active: NodeFact, standby: NodeFact) -> Assessment:
     """Assess different hashes. They may be those of the same password, if it was set on each node."""
     ours, theirs = (_as_number(fact["changed"]) or 0.0 for fact in (active, standby))
@@ -412,6 +440,7 @@ _RULES: Mapping[str, Callable[[NodeFact, NodeFact], Assessment]] = {
     "software": _assess_software,
     "user": _assess_user,
     "password": _assess_password,
+    "lookup": _assess_lookup,
     "limit": _assess_limit,
     "port": _assess_port,
     "mount": _assess_mount,

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 
-from hasys.comparison import config_text, local_servers
+from hasys.comparison import config_text, local_servers, user_lookup
 from hasys.comparison.examination import References
+from hasys.comparison.machine import Machine
 from hasys.comparison.software import listing
+from hasys.features.protect.steps.preparation.directory_service import add_ldap
 from hasys.features.protect.steps.proof import own_address, request_choice, web_sites
 from hasys.features.protect.steps.services import path_selection, service_links, service_survey
 from hasys.features.protect.steps.services.generated import restart_loops, start_lines
@@ -73,6 +75,12 @@ def application_settings(data: bytes) -> None:
     text, file = data.decode(errors="replace"), scratch.path("settings.xml")
     file.write_bytes(data)
     References.of(config_text.significant_lines(text))
+    for name in ("nsswitch.conf", "nslcd.conf"):
+        scratch.path("lookup/etc").mkdir(parents=True, exist_ok=True)
+        scratch.path(f"lookup/etc/{name}").write_bytes(b"passwd: ldap\n" + data)
+    user_lookup.describe(machine := Machine(str(scratch.path("lookup"))))
+    user_lookup.is_served_here(machine, ())
+    assert "ldap" in add_ldap(text, ["passwd"])
     settings = path_selection.read_settings(file, file.name)
     database = service_links.Service("db.service", ("mysqld",), listeners=(Listener("tcp", 3306, "0.0.0.0"),))
     service_links.find_links([service_links.Service("app.service", settings=settings), database], ("n1",))

@@ -78,6 +78,8 @@ class AccountPlan:
     created: list[Account] = field(default_factory=list)
     memberships: dict[str, list[str]] = field(default_factory=dict)
     passwords: list[Account] = field(default_factory=list)
+    unknown: list[Account] = field(default_factory=list)
+    """The accounts of a directory service that this machine does not find. They are never created."""
     obstacles: list[str] = field(default_factory=list)
 
     @property
@@ -147,7 +149,13 @@ def plan_accounts(
             and (other.kind, other.name, other.id) not in aliases
         ]
         affected = [*holders, *filter(None, [current])] if account.needs_same_id else []
-        if not account.is_local or len(holders) > 1 or any(not a.is_local or a.id in _FIXED_IDS for a in affected):
+        if not account.is_local:
+            if affected:
+                plan.obstacles.append(_describe_conflict(account, affected[0]))
+            else:
+                plan.unknown.append(account)
+            continue
+        if len(holders) > 1 or any(not a.is_local or a.id in _FIXED_IDS for a in affected):
             plan.obstacles.append(
                 msg(
                     "preparation.account_not_local",
@@ -167,9 +175,20 @@ def plan_accounts(
             plan.created.append(account if is_free else replace(account, id=allocate(account.id)))
     plan.evictions = [Move(holder.kind, holder.name, holder.id, number) for holder, number in evicted.items()]
     plan.corrections = [replace(m, old=evicted.get(by_name[m.kind, m.name], m.old)) for m in plan.corrections]
+    unknown_groups = {account.name for account in plan.unknown if account.kind == GROUP}
     for user in (account for account in wanted if account.kind == USER and account.is_local):
-        _plan_user(plan, user, by_name.get((USER, user.name)), is_unfinished=user.name in unfinished)
+        known = replace(user, groups=tuple(name for name in user.groups if name not in unknown_groups))
+        _plan_user(plan, known, by_name.get((USER, user.name)), is_unfinished=user.name in unfinished)
     return plan
+
+
+def _describe_conflict(account: Account, other: Account) -> str:
+    return msg(
+        "preparation.directory_account_conflict",
+        "{account} has the ID {id} in the directory service, but this node has {other} with the ID {other_id}; remove "
+        "or renumber that account if it is local, and otherwise map the directory's IDs as on the other node",
+        account=label(account.kind, account.name), id=account.id, other=other.name, other_id=other.id,
+    )  # fmt: skip
 
 
 def _plan_user(plan: AccountPlan, user: Account, current: Account | None, *, is_unfinished: bool) -> None:

@@ -151,6 +151,11 @@ class Blueprint:
     copies: str = ""
     """The directory below which the source has the entries' content, if they are not its own files."""
 
+    user_lookup: tuple[str, ...] = ()
+    """The settings with which the source asks a directory service, if the group needs that service."""
+    serves_directory: bool = False
+    """Whether only the node that runs the group can ask it."""
+
     def encode(self) -> bytes:
         head = dataclass_json.encode(replace(self, entries=()))
         return zlib.compress(head + b"\n" + json.dumps(self.entries).encode(), 1)

@@ -13,7 +13,7 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.directories.kernel_support import check_kernel
-from hasys.features.protect.steps.preparation import apt, dnf, images, package_units, renumbering
+from hasys.features.protect.steps.preparation import apt, directory_service, dnf, images, package_units, renumbering
 from hasys.features.protect.steps.preparation.accounts import (
     AccountPlan,
     create_accounts,
@@ -66,6 +66,11 @@ class Gap:
         return plan_accounts(wanted, existing, self._blueprint.taken_ids, self.unfinished.new_users)
 
     @cached_property
+    def lookup(self) -> directory_service.LookupPlan:
+        machine = self._examiner.machine
+        return directory_service.plan_lookup(self._blueprint, machine, self._config.name, self.new_packages)
+
+    @cached_property
     def containers(self) -> ContainerPaths:
         replicated = (*self._blueprint.managed_paths, *self._blueprint.needs.replicated)
         return find_container_paths((*self.unfinished.moves, *self.accounts.moves), replicated)
@@ -74,17 +79,22 @@ class Gap:
     def files(self) -> FilePlan:
         blueprint, needs = self._blueprint, self._blueprint.needs
         excluded = (*blueprint.managed_paths, *needs.replicated, *needs.skipped, *list_own_paths(self._config))
+        if unknown := self.accounts.unknown:
+            blueprint = replace(blueprint, entries=directory_service.with_numeric_owners(blueprint.entries, unknown))
         return plan_files(blueprint, Files(self._examiner, excluded), self.inventory, self.new_packages)
 
     @cached_property
     def settings(self) -> SettingsPlan:
-        return plan_settings(
+        plan = plan_settings(
             self._blueprint,
             self._examiner,
             self._config.name,
             installs_packages=bool(self.packages),
             new_packages=self.new_packages,
         )
+        if self.lookup.connects:
+            plan.actions[self.lookup.describe()] = self.lookup.connect
+        return plan
 
     @cached_property
     def fingerprint(self) -> str:
@@ -101,6 +111,7 @@ class Gap:
         busy += self.containers.obstacles
         if self.packages:
             findings = apt.check(self.packages) if uses_apt() else dnf.check(self.packages, software.principal)
+        findings += self.lookup.judge(self.accounts.unknown)
         space = check_space(self.files, sum(package.size for package in self.packages))
         obstacles = (*self.accounts.obstacles, *busy, *findings.obstacles, *self._check_packages(), *space)
         return units, Findings((*obstacles, *self.files.obstacles), findings.warnings, findings.fixes)
@@ -213,7 +224,8 @@ class Gap:
                 source=source,
                 names=list_names(self.files.kept),
             )
-        if idle := package_units.list_idle_services(self._blueprint, self.new_packages):
+        idle = package_units.list_idle_services(self._blueprint, self.new_packages)
+        if idle := [unit for unit in idle if not (self.lookup.connects and unit == directory_service.UNIT)]:
             yield msg(
                 "preparation.idle_services",
                 "the group's packages bring {names}, which {source} runs outside the group and which will stay "

@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from hasys.api.schema.kinds import group_of, unwrap_resource
+from hasys.comparison import user_lookup
 from hasys.comparison.collector import Collector, GroupRequest
 from hasys.comparison.examination import Fact
 from hasys.comparison.machine import Accounts, Machine
@@ -24,7 +25,14 @@ from hasys.comparison.software.listing import DIST_INFO, list_files
 from hasys.comparison.software.search import SoftwareSearch
 from hasys.comparison.units import read_unit
 from hasys.config import NodeConfig
-from hasys.features.protect.steps.preparation import accounts, apt, images, machine_settings, package_units
+from hasys.features.protect.steps.preparation import (
+    accounts,
+    apt,
+    directory_service,
+    images,
+    machine_settings,
+    package_units,
+)
 from hasys.features.protect.steps.preparation.blueprint import Account, Blueprint, Software
 from hasys.features.protect.steps.preparation.databases import describe_database
 from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files, list_own_paths, open_examiner
@@ -32,6 +40,7 @@ from hasys.features.protect.steps.preparation.file_survey import FileSurvey
 from hasys.features.protect.steps.preparation.inventory import Inventory, read_inventory, read_platform
 from hasys.features.protect.steps.preparation.package_choice import choose_packages, list_unrelated, split_name
 from hasys.features.protect.workflow.preparation import list_replicated_paths
+from hasys.model.difference_rules import USER_LOOKUP
 from hasys.model.preparation import Needs
 from hasys.model.protected_paths import check_replicable_path, is_within
 from hasys.resources.registry import implementation_of
@@ -96,6 +105,11 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
     used = {*needs.packages, *_split_keys(discovered)["package"]}
     if names["locale"]:
         used.update(name for name in inventory.packages if _LOCALE_PACKAGE.fullmatch(name))
+    needs_directory = USER_LOOKUP in keys or (
+        USER_LOOKUP not in needs.accepted and _has_directory_owners(files, examiner.machine)
+    )
+    if needs_directory:
+        used.update(directory_service.add_client(files, examiner.machine))
     software = _describe_software(inventory, files, needs, names["package"], used)
     cron_files = (path for paths in software.cron_files.values() for path in paths)
     edited = (path for path in cron_files if not examiner.packages.matches_package(path))
@@ -119,7 +133,16 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
         managed_paths=managed,
         managed_units=tuple(obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")),
         busy_nodes=tuple({obj.group.status.assignment.node for obj in objects}),
+        user_lookup=tuple(user_lookup.describe(examiner.machine)) if needs_directory else (),
+        serves_directory=user_lookup.is_served_here(examiner.machine, needs.units),
     )
+
+
+def _has_directory_owners(files: FileSurvey, machine: Machine) -> bool:
+    """Return whether replicated files belong to accounts of a directory service. An ID without a name does not."""
+    owners = [("passwd", machine.user_name(uid)) for uid in files.uids]
+    owners += (("group", machine.group_name(gid)) for gid in files.gids)
+    return any(not name.isdecimal() and user_lookup.is_directory_account(machine, kind, name) for kind, name in owners)
 
 
 def _split_keys(keys: Iterable[str]) -> _Names:

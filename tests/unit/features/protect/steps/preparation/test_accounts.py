@@ -58,3 +58,18 @@ def test_new_user_joins_the_group_of_its_name_without_a_line_in_the_plan() -> No
     assert not any(has_message(step, "preparation.join") for step in plan.describe())
     (step,) = plan_accounts([user], [replace(user, groups=())], ()).describe()
     assert has_message(step, "preparation.join")
+
+
+def test_user_of_a_directory_service_is_never_created() -> None:
+    kim, staff = Account(USER, "kim", 10001, is_local=False), Account(GROUP, "staff", 10000, is_local=False)
+    plan = plan_accounts([staff, kim, replace(MINA, groups=("staff",))], [], ())
+    assert (plan.unknown, plan.obstacles, plan.memberships) == ([staff, kim], [], {})
+    assert [account.name for account in plan.created] == ["mina"]
+
+
+def test_local_account_that_hides_a_user_of_the_directory_is_an_obstacle() -> None:
+    kim = Account(USER, "kim", 10001, is_local=False)
+    for local in (Account(USER, "kim", 1002), Account(USER, "lee", 10001)):
+        plan = plan_accounts([kim], [local], ())
+        assert has_message(plan.obstacles[0], "preparation.directory_account_conflict", other=local.name)
+        assert (plan.moves, plan.created) == ([], [])

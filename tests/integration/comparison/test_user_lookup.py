@@ -1,0 +1,108 @@
+"""Tests for comparing how two machines look up users, and for the plan that connects a Standby."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from hasys.comparison import user_lookup
+from hasys.comparison.machine import Machine
+from hasys.features.protect.steps.preparation.blueprint import FILE, USER, Account, Blueprint, Entry
+from hasys.features.protect.steps.preparation.directory_service import add_ldap, plan_lookup, with_numeric_owners
+from hasys.model.difference_rules import USER_LOOKUP, NodeFact, assess
+from hasys.model.preparation import Needs
+from tests.integration.comparison.machines import Node
+from tests.support.messages import has_message
+
+KIM = Account(USER, "kim", 10001, is_local=False)
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> tuple[Node, Node]:
+    """The service's user ``app`` is not in /etc/passwd. Only the first node has a directory service."""
+    first, second = Node(tmp_path, "n1", "192.0.2.11"), Node(tmp_path, "n2", "192.0.2.12")
+    connect(first)
+    second.write("/etc/nsswitch.conf", "passwd: files systemd\ngroup: files systemd\n")
+    return first, second
+
+
+def connect(node: Node, uri: str = "ldap://ldap.example", base: str = "dc=office,dc=example") -> None:
+    node.write("/etc/nsswitch.conf", "passwd: files ldap # comment\ngroup:  files [SUCCESS=merge] ldap\n")
+    node.write("/etc/nslcd.conf", f"uri {uri}\nbase {base}\nbindpw secret\n")
+    node.write("/etc/rc3.d/S01nslcd", "")
+
+
+def compare(active: Node, standby: Node):
+    facts = (NodeFact(n.name, n.collect(keys=(USER_LOOKUP,)).facts[USER_LOOKUP].attributes) for n in (active, standby))
+    return assess(USER_LOOKUP, *facts)
+
+
+def test_standby_needs_the_same_directory_but_may_ask_another_server(nodes: tuple[Node, Node]) -> None:
+    first, second = nodes
+    assert first.collect().discovered[USER_LOOKUP]
+    difference = compare(first, second)
+    assert difference.is_breaking
+    assert has_message(difference.message, "difference.connect_directory", node="n2", source="n1")
+    assert "secret" not in difference.message
+    assert not compare(second, first).is_breaking
+    connect(second, base="dc=example,dc=net")
+    assert compare(first, second).is_breaking
+    connect(second, uri="ldap://replica.example")
+    assert compare(first, second) is None
+    (second.root / "etc/rc3.d/S01nslcd").unlink()
+    assert compare(first, second).is_breaking
+
+
+def test_group_with_local_users_needs_the_directory_only_for_logins(nodes: tuple[Node, Node]) -> None:
+    node = nodes[0]
+    node.write("/etc/passwd", "app:x:101:101::/:/bin/false\n")
+    assert USER_LOOKUP not in node.collect().discovered
+    node.write("/var/lib/dpkg/info/app.list", "/lib/systemd/system/app.service\n/etc/pam.d/app\n")
+    assert USER_LOOKUP in node.collect().discovered
+
+
+def test_modules_that_are_only_listed_do_not_count(nodes: tuple[Node, Node]) -> None:
+    node = nodes[1]
+    node.write("/etc/nsswitch.conf", "passwd: sss files winbind\n")
+    assert USER_LOOKUP not in node.collect().discovered
+    node.write("/etc/sssd/conf.d/office.conf", "[domain/office]\nid_provider = ad\n")
+    assert USER_LOOKUP in node.collect().discovered
+
+
+def test_users_of_a_directory_on_the_active_are_not_expected_on_a_standby(nodes: tuple[Node, Node]) -> None:
+    node = nodes[0]
+    assert "user:app" in node.collect().discovered
+    connect(node, uri="ldap://127.0.0.1/")
+    assert {"user:app", USER_LOOKUP} & node.collect().discovered.keys() == {USER_LOOKUP}
+
+
+def test_plan_connects_a_bare_standby_and_otherwise_explains(nodes: tuple[Node, Node]) -> None:
+    first, second = nodes
+    wanted = tuple(user_lookup.describe(Machine(str(first.root))))
+    blueprint = Blueprint(Needs("files", "n1"), entries=(Entry("/etc/nslcd.conf", FILE),), user_lookup=wanted)
+
+    def plan(new_packages: list[str], **changes: object):
+        return plan_lookup(replace(blueprint, **changes), Machine(str(second.root)), "n2", new_packages)
+
+    assert plan(["nslcd"]).connects
+    assert not plan(["nslcd"]).judge([KIM]).obstacles
+    for refused in (plan([]), plan(["nslcd"], entries=())):
+        assert not refused.connects
+        assert has_message(refused.judge([KIM]).obstacles[0], "difference.user_lookup")
+        assert has_message(refused.judge([]).warnings[0], "difference.user_lookup")
+    connect(second)
+    assert has_message(plan([]).judge([KIM]).obstacles[0], "difference.connect_directory")
+    assert not plan([], serves_directory=True).judge([KIM]).obstacles
+
+
+def test_ldap_is_added_once_and_the_rest_of_the_file_stays() -> None:
+    text = add_ldap("# passwd: old\npasswd:  files systemd # local first\nhosts: files dns\n", ["passwd", "group"])
+    assert text == "# passwd: old\npasswd:  files systemd ldap # local first\nhosts: files dns\ngroup: files ldap\n"
+    assert add_ldap(text, ["passwd", "group"]) == text
+
+
+def test_file_of_an_unknown_user_keeps_its_id() -> None:
+    (entry,) = with_numeric_owners([Entry("/opt/app/job", FILE, user="kim", group="kim")], [KIM])
+    assert (entry.user, entry.group) == ("10001", "kim")
