@@ -7,7 +7,9 @@ from pathlib import Path
 
 from hasys.api.schema.kinds import ref_of
 from hasys.config import NodeConfig
-from hasys.features.protect.steps.proof.risky_settings import check_postgresql, find_risks
+from hasys.features.protect.steps.proof.risky_settings import Risk, check_postgresql, find_risks
+from hasys.features.protect.steps.services.host_name import check_samba
+from hasys.features.protect.steps.services.processes import inspect_processes, list_unit_processes
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.node.doctor.host_checks import WARN, Finding
@@ -27,6 +29,8 @@ def check_application_settings(config: NodeConfig) -> Iterator[Finding]:
             risks = (
                 list(find_risks({unit: show_unit(unit) for unit in units}, [*members, *virtual_ips])) if units else []
             )
+            names = [check_samba(unit, inspect_processes(list_unit_processes(show_unit(unit)))) for unit in units]
+            risks += (Risk(line, "") for found in names for line in (*found.obstacles, *found.warnings))
             for database in (obj.postgresql for obj in members if obj.HasField("postgresql")):
                 risks += check_postgresql(database.metadata.name, _data_directory(database.spec.cluster))
         except (HasysError, OSError) as error:

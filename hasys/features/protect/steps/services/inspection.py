@@ -16,7 +16,7 @@ from pathlib import Path
 
 from hasys.api.schema.string_formats import check_directory
 from hasys.directories.storage.standby_read_only_mount import file_system_type, is_write_protected
-from hasys.features.protect.steps.services import obstacles, processes, skipped_units
+from hasys.features.protect.steps.services import host_name, obstacles, processes, skipped_units
 from hasys.features.protect.steps.services.application_paths import HOMES, join_neighbors, select_for_application
 from hasys.features.protect.steps.services.boot_units import find_boot_units
 from hasys.features.protect.steps.services.data_search import add_found_data
@@ -243,7 +243,12 @@ def inspect_units(
             )
     hosts = [socket.gethostname().partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())]
     warnings += () if is_application else undecided
+    identities = sum(map(host_name.check_samba, (part.unit for part in parts), (s.facts for s in services)), Findings())
+    data = (path for path in contents if is_within(path, selection.data_directories))
+    lines = (line for service in services for _, line in service.selection.settings)
+    warnings += (*identities.warnings, *host_name.check_named_data(unit, data, lines, socket.gethostname()))
     problems = (
+        *identities.obstacles,
         *(undecided if is_application else ()),
         *(
             line
