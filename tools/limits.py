@@ -7,7 +7,7 @@ from hasys.api.schema.node_steps import replies
 from hasys.api.server import agent_reports
 from hasys.comparison import discovery, job_usage, machine, named_ports
 from hasys.comparison.software import digests, listing, search
-from hasys.features.protect.steps.proof import web_sites
+from hasys.features.protect.steps.proof import late_saving, web_sites
 from hasys.features.protect.steps.services import path_selection
 from hasys.features.protect.steps.services.generated import restart_loops, start_lines
 from hasys.guard import agent_restart
@@ -169,6 +169,10 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ),
         ("`hasys protect`: such files of one service", f"{path_selection.MAX_CONFIG_FILES:,}"),
         ("`hasys protect`: files of a web server that are searched for its sites", f"{web_sites.MAX_FILES:,}"),
+        (
+            "`hasys protect`: program that is searched for a setting that delays saving",
+            format_bytes(late_saving.MAX_PROGRAM_BYTES),
+        ),
         ("`hasys protect`: script that starts a program without a unit", format_bytes(start_lines.MAX_SCRIPT_BYTES)),
         ("`hasys protect`: such scripts for one line of rc.local or a crontab", str(start_lines.MAX_SCRIPTS)),
         ("`hasys protect`: words in them that are tried as paths", f"{start_lines.MAX_WORDS:,}"),

@@ -31,7 +31,7 @@ def find_address_mentions(paths: Iterable[str], addresses: Collection[str]) -> d
     found: dict[str, list[str]] = {}
     pattern = re.compile(rf"(?<![\w.])({'|'.join(map(re.escape, addresses))})(?!\.?\w)")
     for path in paths if addresses else ():
-        for file in _list_config_files(Path(path)):
+        for file in list_config_files(Path(path)):
             content = read_or_empty(file, MAX_FILE_BYTES)
             lines = [] if b"\0" in content else content.decode(errors="replace").split("\n")
             for number, line in enumerate(lines, 1):
@@ -40,7 +40,7 @@ def find_address_mentions(paths: Iterable[str], addresses: Collection[str]) -> d
     return found
 
 
-def _list_config_files(top: Path) -> Iterator[Path]:
+def list_config_files(top: Path) -> Iterator[Path]:
     if os.path.isfile(top):
         yield top
     directories, remaining = [top], MAX_ENTRIES

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from ipaddress import ip_interface
 from pathlib import Path
 
+from hasys.features.protect.steps.proof.late_saving import find_late_saving, read_open_data
 from hasys.features.protect.steps.proof.own_address import find_address_mentions
 from hasys.features.protect.steps.proof.web_sites import tomcat_directories
 from hasys.features.protect.steps.services.processes import (
@@ -36,6 +37,8 @@ from hasys.v1 import objects_pb2 as pb
 QUERY_TIMEOUT_SECONDS = 15.0
 MAX_NAMES = 3
 MAX_DATABASES = 30
+_QUERIED_SERVERS = ("mariadbd", "mysqld", "postgres", "postmaster", "redis-server", "valkey-server", "memcached")
+"""The programs that have a check of their own, which is more exact than an observation."""
 _MYSQL_QUERY = (
     "SELECT @@innodb_flush_log_at_trx_commit, @@log_bin AND @@sync_binlog <> 1;"
     "SELECT engine, table_schema, table_name FROM information_schema.tables WHERE engine IN ('MyISAM', 'MEMORY') "
@@ -64,8 +67,10 @@ class Risk:
 def find_risks(units: Mapping[str, UnitStatus], objects: Sequence[pb.Object]) -> Iterator[Risk]:
     """Yield the risks of the running units, and of the configuration that the group's objects replicate."""
     for unit, status in units.items():
-        facts = inspect_processes(list_unit_processes(status))
+        facts = inspect_processes(pids := list_unit_processes(status))
         programs = set(facts.names)
+        if programs.isdisjoint(_QUERIED_SERVERS) and find_listeners(facts.sockets):
+            yield from _check_saving(unit, pids, facts, objects, is_alone=len(units) == 1)
         if programs & {"mariadbd", "mysqld"}:
             yield from _check_mysql(unit, facts)
         if programs & {"postgres", "postmaster"}:
@@ -81,6 +86,27 @@ def find_risks(units: Mapping[str, UnitStatus], objects: Sequence[pb.Object]) ->
         for base in tomcat_directories(facts.arguments):
             yield from check_tomcat(unit, base)
     yield from _check_own_address(objects)
+
+
+def _check_saving(
+    unit: str, pids: Sequence[int], facts: ProcessFacts, objects: Sequence[pb.Object], *, is_alone: bool
+) -> Iterator[Risk]:
+    paths = list(filter(None, (obj.replicated_directory.spec.path or obj.config_file.spec.path for obj in objects)))
+    settings = [path for path in paths if path.startswith(("/etc/", "/usr/local/etc/"))]
+    data = [path for path in paths if path not in settings and os.path.isdir(path)]
+    own = [path for path in data if is_alone or os.stat(path).st_uid in facts.uids]
+    if sign := find_late_saving(
+        unit, read_open_data(pids, facts.written_files, data), facts.executables, own, settings
+    ):
+        yield Risk(
+            msg(
+                "risk.saves_late",
+                "{unit} appears to keep changes only in memory for a while, so it can lose acknowledged ones at a "
+                "power loss: {reason}",
+                unit=unit, reason=sign,
+            ),
+            msg("risk.saves_late_fix", "if they must last, configure it to save each change at once"),
+        )  # fmt: skip
 
 
 def _check_mysql(unit: str, facts: ProcessFacts) -> Iterator[Risk]:
