@@ -8,6 +8,7 @@ from typing import Any
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
+from hasys.api.schema.proofs import is_proven
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, seconds
 from hasys.api.schema.reasons import group_reason, redundancy_reason
 from hasys.model.message_codes import Reason
@@ -49,7 +50,7 @@ def proofs_json(proof: api.ProofView) -> list[dict[str, Any]]:
     return [
         {
             "node": result.node, "time": format_time(result.time), "method": result.method, "outcome": result.outcome,
-            "trouble": result.trouble, "url": result.url, "reaches": list(result.reaches),
+            "trouble": result.trouble, "url": result.url, "reaches": list(result.reaches), "proven": is_proven(result),
         }
         for result in proof.results
     ]  # fmt: skip

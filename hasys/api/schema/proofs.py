@@ -32,6 +32,23 @@ def proof_monitors(members: Iterable[pb.Object]) -> list[pb.Monitor]:
     return [obj.monitor for obj in members if obj.monitor.spec.HasField("proof")]
 
 
+def has_request(result: mpb.Proof) -> bool:
+    """Return whether the check was a real request, without which a pass shows only that the group starts."""
+    return bool(result.url or result.reaches)
+
+
+def is_proven(result: mpb.Proof) -> bool:
+    return result.outcome == ProofOutcome.PASSED and has_request(result)
+
+
+def advise_request(group: str) -> str:
+    return msg(
+        "proof.advise_request",
+        "to add one, run 'hasys protect --group {group} --client COMMAND' on the Active, or use --url for a web page",
+        group=group,
+    )
+
+
 def list_results(group: pb.Group, monitors: Iterable[pb.Monitor]) -> list[mpb.Proof]:
     """Return the results on the current nodes of the group, newest first."""
     results = (

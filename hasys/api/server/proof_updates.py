@@ -64,8 +64,8 @@ def _record_failed_check(monitor: pb.Monitor, node: str, method: ProofMethod, ca
 
 def _record(monitor: pb.Monitor, node: str, method: ProofMethod, outcome: ProofOutcome, trouble: str = "") -> None:
     result, generation = monitor.status.proof.results[node], monitor.metadata.generation
-    is_proven = result.outcome == ProofOutcome.PASSED and result.generation == generation
-    if outcome is ProofOutcome.INCONCLUSIVE and (is_proven or result.outcome == ProofOutcome.FAILED):
+    has_passed = result.outcome == ProofOutcome.PASSED and result.generation == generation
+    if outcome is ProofOutcome.INCONCLUSIVE and (has_passed or result.outcome == ProofOutcome.FAILED):
         return
     result.CopyFrom(
         mpb.Proof(

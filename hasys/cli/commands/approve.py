@@ -94,6 +94,8 @@ def describe(task: api.Task) -> Iterator[str]:
             "cli_approve.secret_results",
             "WARNING: the web manager receives the result, which can contain keys, tokens or the data of a service.",
         )
+    if {"protect", "--client"} <= with_former_words(task.spec.arguments):
+        yield msg("cli_approve.runs_client", "WARNING: the command after --client runs as root, even with --dry-run.")
 
 
 def _describe_data_risks(spec: api.TaskSpec) -> Iterator[str]:

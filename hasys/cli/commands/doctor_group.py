@@ -162,7 +162,11 @@ def _check_drill(group: api.GroupView) -> Finding:
     """Judge the last drill, and the proofs that ``hasys protect`` and earlier moves have left."""
     format_time, advice = make_time_formatter(), _advise(f"hasys doctor drill {group.name}")
     # Without the group's reason, the notes include the failures that it would state.
-    notes = format_proof_notes(api.GroupView(proof=group.proof), format_time) if group.proof.results else []
+    notes = (
+        format_proof_notes(api.GroupView(name=group.name, proof=group.proof), format_time)
+        if group.proof.results
+        else []
+    )
     outcomes = {result.outcome for result in group.proof.results if result.node != group.active or result.trouble}
     if group.HasField("drill") and not repeats_proof(group):
         notes.append(format_drill_summary(group.drill, format_time))

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.proofs import ProofMethod, ProofOutcome
+from hasys.api.schema.proofs import ProofMethod, ProofOutcome, advise_request, has_request
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.output.printing import TimeFormatter
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 
@@ -16,7 +16,7 @@ def format_proof_notes(group: api.GroupView, time_formatter: TimeFormatter, *, i
         return []
     passed = [result for result in group.proof.results if includes_pass and result.outcome == ProofOutcome.PASSED]
     others = [result for result in group.proof.results if result.trouble and result.trouble not in group.alone]
-    notes = [_format_result(result, time_formatter(result.time)) for result in (*others, *passed[:1])]
+    notes = [_format_result(group.name, result, time_formatter(result.time)) for result in (*others, *passed[:1])]
     is_decided = any(result.outcome != ProofOutcome.INCONCLUSIVE for result in group.proof.results)
     return notes if is_decided else [msg("proof.never", "never proven"), *notes]
 
@@ -36,15 +36,29 @@ def is_drill_refuted(group: api.GroupView) -> bool:
     )
 
 
-def _format_result(result: mpb.Proof, time: str) -> str:
+def _format_result(group: str, result: mpb.Proof, time: str) -> str:
     node, cause = result.node, get_prose(result, "trouble")
     if result.outcome == ProofOutcome.FAILED:
         return msg("proof.failed_on", "the proof on {node} failed: {cause}", node=node, cause=cause)
     if result.outcome == ProofOutcome.INCONCLUSIVE:
         return msg("proof.inconclusive_on", "the proof on {node} is inconclusive: {cause}", node=node, cause=cause)
-    check = result.url or msg("proof.no_request", "without a request")
+    if not has_request(result):
+        return concat(_format_start(result, time), "; ", advise_request(group))
+    check = result.url or msg("proof.client_request", "a request by its client")
     if result.method == ProofMethod.DRILL:
         return msg(
             "proof.by_drill", "proven on {node} at {time} by a drill ({check})", node=node, time=time, check=check
         )
     return msg("proof.by_move", "proven on {node} at {time} by a move ({check})", node=node, time=time, check=check)
+
+
+def _format_start(result: mpb.Proof, time: str) -> str:
+    if result.method == ProofMethod.DRILL:
+        return msg(
+            "proof.started_in_drill", "started on {node} at {time} in a drill, but no request was tested",
+            node=result.node, time=time,
+        )  # fmt: skip
+    return msg(
+        "proof.started_after_move", "started on {node} at {time} after a move, but no request was tested",
+        node=result.node, time=time,
+    )  # fmt: skip

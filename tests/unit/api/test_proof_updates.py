@@ -5,11 +5,13 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema import proofs
+from hasys.api.schema.json_output import proofs_json
 from hasys.api.server.proof_updates import record_check, record_drill, record_failed_resource
 from hasys.cli.output.proof_report import format_proof_notes
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
 
 GROUP = pb.Group(spec={"nodes": [{"name": "n1"}, {"name": "n2"}, {"name": "n3"}]})
 DRILLS = {
@@ -85,3 +87,34 @@ def test_failure_on_a_removed_node_does_not_count() -> None:
 def test_status_notes(history: str, codes: list[str]) -> None:
     view = api.GroupView(proof=api.ProofView(results=proofs.list_results(GROUP, [play(history)])))
     assert [note.code for note in format_proof_notes(view, str)] == codes
+
+
+@pytest.mark.parametrize(
+    ("event", "proven", "started"),
+    [("passes", "proof.by_drill", "proof.started_in_drill"), ("Ok", "proof.by_move", "proof.started_after_move")],
+)
+def test_only_a_request_proves_a_group(event: str, proven: str, started: str) -> None:
+    monitor = play("n1:Ok")
+    monitor.spec.ClearField("http")
+
+    def describe_next_result() -> tuple[str, bool]:
+        copy = pb.Monitor.FromString(monitor.SerializeToString())
+        if event == "Ok":
+            record_check(copy, "n2", mpb.MonitorResult(state="Ok"))
+        else:
+            step = pb.DrillStep(group="shop", kind="Monitor", name="shop-proof", outcome="Ok")
+            record_drill(copy, pb.DrillReport(node="n2", steps=[step]))
+        view = api.GroupView(name="shop", proof=api.ProofView(results=proofs.list_results(GROUP, [copy])))
+        (note,), (result,) = format_proof_notes(view, str), proofs_json(view.proof)
+        assert result["outcome"] == "Passed"
+        return note, result["proven"]
+
+    note, is_proven = describe_next_result()
+    assert has_message(note, started)
+    assert has_message(note, "proof.advise_request", group="shop")
+    assert not has_message(note, proven)
+    assert not is_proven
+    monitor.spec.proof.reaches.append("smbd.service")
+    note, is_proven = describe_next_result()
+    assert has_message(note, proven)
+    assert is_proven

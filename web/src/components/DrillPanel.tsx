@@ -38,7 +38,7 @@ export function DrillPanel({
         )
       }
     >
-      {view.proof && <ProofResults results={view.proof.results} />}
+      {view.proof && <ProofResults group={view.name} results={view.proof.results} />}
       {drill ? (
         <p className={drill.trouble ? 'warn' : undefined}>
           {drill.trouble

@@ -23,7 +23,7 @@ def plan_proof(
     name: str, options: ProofOptions, report: ProposalReport, objects: Sequence[pb.Object]
 ) -> ProofPlan | None:
     """Print and return the plan for the group with these objects."""
-    if (monitors := proof_monitors(objects)) and not options.url:
+    if (monitors := proof_monitors(objects)) and not options.names_request:
         return proof.plan_repetition(monitors[0], objects, options, report)
     if run_with_client(lambda cluster: cluster.get("Group", name)).group.status.assignment.node != local_node_name():
         raise Refused(
@@ -38,4 +38,12 @@ def plan_proof(
     if not options.url:  # Only a port that the user names may belong to a container or to an Application.
         pids = (pid for unit in units for pid in list_unit_processes(show_unit(unit)))
         listeners = list(find_listeners(inspect_processes(pids).sockets))
+    if options.client:
+        report.warn(
+            msg(
+                "proof.client_on_standby",
+                "the other nodes need the client too; if the proof misses it, run 'hasys doctor diff {group} --fix'",
+                group=name,
+            )
+        )
     return proof.plan_proof(name, objects, units, listeners, options, report)

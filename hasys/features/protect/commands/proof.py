@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from urllib.parse import urlsplit
@@ -13,8 +14,8 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.output.printing import print_message
-from hasys.features.protect.steps.proof.monitor import build_monitor, choose_request
-from hasys.features.protect.steps.proof.remote_backends import find_remote_backends
+from hasys.features.protect.steps.proof.monitor import build_monitor, choose_request, try_client
+from hasys.features.protect.steps.proof.remote_backends import find_remote_backends, needs_directory
 from hasys.features.protect.steps.proof.request_choice import ProofRequest
 from hasys.features.protect.steps.proof.risky_settings import find_risks
 from hasys.features.protect.workflow.procedures.verification import DRILL, NONE, SWITCHOVER, ProofOptions, ProofPlan
@@ -30,16 +31,20 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def proof_options(command: CommandFunction) -> CommandFunction:
-    """Add the options ``--url`` and ``--proof``."""
+    """Add the options ``--url``, ``--client`` and ``--proof``."""
     url = click.option(
         "--url", default="", metavar="URL",
         help="A page that needs the whole application, to judge the proof. Default: hasys looks for one.",
+    )  # fmt: skip
+    client = click.option(
+        "--client", default="", metavar="COMMAND",
+        help="A shell command that sends a request to $HASYS_ADDRESS with the application's client, instead of --url.",
     )  # fmt: skip
     proof = click.option(
         "--proof", type=click.Choice((DRILL, SWITCHOVER, NONE)),
         help="How to test the Standby at the end. Default: a drill that does not affect the exit status.",
     )  # fmt: skip
-    return url(proof(command))
+    return url(client(proof(command)))
 
 
 def plan_proof(
@@ -52,11 +57,20 @@ def plan_proof(
         for risk in find_risks(running, objects):
             report.warn(concat(risk.problem, "; ", risk.fix))
     if run_with_client(read_claims).level < cluster_level.APPLICATIONS:
-        if options.url or options.method in (DRILL, SWITCHOVER):
+        if options.names_request or options.method in (DRILL, SWITCHOVER):
             feature = msg("feature.proof", "a proof")
             raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS))
         return None
     request = choose_request(running, listeners, objects, options.url) if options.url else None
+    if options.client:
+        request = try_client(group, running, objects, options.client)
+        report.warn(
+            msg(
+                "proof.client_is_public",
+                "--client will run as root every five minutes, and every viewer of the group can read it, so it must "
+                "take any password from a file",
+            )
+        )
     if request is None and options.method != NONE:
         with _warn_of_errors(report):
             request = choose_request(running, listeners, objects, "")
@@ -82,7 +96,9 @@ def plan_repetition(
     check, units = stored.spec.http, [obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")]
     status, reaches = min(check.statuses, default=200), tuple(stored.spec.proof.reaches)
     request = ProofRequest(check.url, status, check.contains, reaches, is_static=False) if check.url else None
-    obstacle = _find_drill_obstacle(objects, {}, None)
+    if stored.spec.HasField("script") and reaches:
+        request = ProofRequest("", 0, "", reaches, is_static=False, command=shlex.join(stored.spec.script.command))
+    obstacle = _find_drill_obstacle(objects, {}, None) or _find_lookup_obstacle(units, request)
     return _announce(ProofPlan(monitor, options, describe_coverage(request, units), obstacle), report)
 
 
@@ -119,6 +135,15 @@ def _find_drill_obstacle(
         return msg(
             "proof.remote_backend", "the application uses {address}, and a drill has no network", address=remote[0]
         )
+    return _find_lookup_obstacle(tuple(units), request)
+
+
+def _find_lookup_obstacle(units: Sequence[str], request: ProofRequest | None) -> str:
+    """A client logs in, unlike the other checks, and the sandbox has neither a network nor nslcd, sssd or winbind."""
+    if request is not None and request.command and needs_directory(units):
+        return msg(
+            "proof.directory_service", "the application looks up users in a directory service, which a drill cannot ask"
+        )
     return ""
 
 
@@ -142,14 +167,16 @@ def describe_coverage(request: ProofRequest | None, units: Sequence[str]) -> str
     if request is None:
         return msg(
             "proof.covers_start",
-            "Without a request (--url), it shows only that the group starts and passes its monitors.",
+            "Without a request (--client or --url), it shows only that the group starts and passes its monitors.",
         )
-    text: str = msg(
-        "proof.covers_url",
-        "The check is {url} (status {answer}).",
-        url=request.url,
-        answer=f'{request.status}, "{request.contains}"' if request.contains else request.status,
-    )
+    text: str = msg("proof.covers_client", "The check is a request by the application's client.")
+    if not request.command:
+        text = msg(
+            "proof.covers_url",
+            "The check is {url} (status {answer}).",
+            url=request.url,
+            answer=f'{request.status}, "{request.contains}"' if request.contains else request.status,
+        )
     if len(request.reaches) > 1:
         text += " " + msg("proof.covers_units", "It passes through {units}.", units=", ".join(request.reaches))
     elif request.is_static:
@@ -157,7 +184,8 @@ def describe_coverage(request: ProofRequest | None, units: Sequence[str]) -> str
     if len(units) > 1 and (others := [unit for unit in units if unit not in request.reaches]):
         text += " " + msg(
             "proof.misses_units",
-            "It was not seen to reach {units}, of which only the start is tested; --url selects another page.",
+            "It was not seen to reach {units}, of which only the start is tested; --url or --client selects "
+            "another request.",
             units=", ".join(others),
         )
     return text

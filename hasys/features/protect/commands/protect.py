@@ -156,7 +156,7 @@ def protect(
     nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str], settings: Sequence[str], no_module: bool,
     force: bool, dry_run: bool, out: Path | None, yes: bool, output: str, expect: str, timeout: float,
     merged: Sequence[str],
-    url: str, proof: str | None,
+    url: str, client: str, proof: str | None,
 ) -> None:  # fmt: skip
     """Make a running application or systemd service highly available.
 
@@ -176,7 +176,9 @@ def protect(
         return
     if out is not None and out.exists():
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --save-to", path=out))
-    session, proof_settings = create_session(timeout, dry_run=dry_run, yes=yes), ProofOptions(url, proof or "")
+    if url and client:
+        raise click.UsageError(msg("proof.two_requests", "a proof has one request; use either --url or --client"))
+    session, proof_settings = create_session(timeout, dry_run=dry_run, yes=yes), ProofOptions(url, proof or "", client)
     with report_proposal(output, expect, dry_run=dry_run) as report:
         describes_new_group = any((address, elsewhere, display_name, nodes, settings, out))
         if group and not describes_new_group and (merged or addition.group_exists(group)):

@@ -6,11 +6,12 @@ import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from ipaddress import ip_interface
+from ipaddress import IPv4Interface, IPv6Interface, ip_interface
 from urllib.parse import urlsplit
 
 from hasys.api.schema.monitor_validation import LOOPBACK_ADDRESS, monitor_type
 from hasys.features.protect.steps.proof.activity import ActivityMeter
+from hasys.features.protect.steps.proof.client_request import SHELL, examine_client
 from hasys.features.protect.steps.proof.request_choice import (
     REQUEST_TIMEOUT_SECONDS,
     ProofRequest,
@@ -47,12 +48,8 @@ def choose_request(
     units: Mapping[str, UnitStatus], listeners: Sequence[Listener], objects: Sequence[pb.Object], url: str
 ) -> ProofRequest | None:
     """Return the request for ``url``, or else the best one that can be found. Raises :class:`Refused`."""
-    meter = ActivityMeter({name: partial(list_unit_processes, status) for name, status in units.items()})
-    virtual = [ip_interface(obj.virtual_ip.spec.address) for obj in objects if obj.HasField("virtual_ip")]
-    local = [ip_interface(address).ip for address in list_local_addresses()]
-    # Access rules and virtual hosts treat the machine's own address like the virtual IP, and unlike loopback.
-    nearby = sorted(local, key=lambda ip: [(ip != item.ip, ip not in item.network) for item in virtual])
-    address = str(nearby[0]) if virtual and nearby else LOOPBACK_ADDRESS
+    meter, virtual = _create_meter(units), _list_virtual_ips(objects)
+    address = _choose_address(virtual)
     tcp = [listener for listener in listeners if listener.protocol == "tcp"]
     facts = {name: inspect_processes(list_unit_processes(status)) for name, status in units.items()}
     if url:
@@ -70,6 +67,29 @@ def choose_request(
     sites = replace(sites, hosts=tuple(dict.fromkeys((*names, socket.gethostname()))))
     ports = {listener.port for listener in tcp if not listener.is_loopback and listener.port in likely}
     return RequestChooser(address, ports, meter, _find_port_owners(facts, address)).search(sites, len(units))
+
+
+def try_client(group: str, units: Mapping[str, UnitStatus], objects: Sequence[pb.Object], command: str) -> ProofRequest:
+    """Return the request for a client's command. Raises :class:`Refused`."""
+    address = _choose_address(_list_virtual_ips(objects))
+    owners = _find_port_owners({name: inspect_processes(list_unit_processes(units[name])) for name in units}, address)
+    servers = [name for name in units if name in owners.values()] or [*units] or [group]
+    return examine_client(command, address, _create_meter(units), servers[-1])
+
+
+def _create_meter(units: Mapping[str, UnitStatus]) -> ActivityMeter:
+    return ActivityMeter({name: partial(list_unit_processes, status) for name, status in units.items()})
+
+
+def _list_virtual_ips(objects: Sequence[pb.Object]) -> list[IPv4Interface | IPv6Interface]:
+    return [ip_interface(obj.virtual_ip.spec.address) for obj in objects if obj.HasField("virtual_ip")]
+
+
+def _choose_address(virtual: Sequence[IPv4Interface | IPv6Interface]) -> str:
+    """Access rules and virtual hosts treat the machine's own address like the virtual IP, and unlike loopback."""
+    local = [ip_interface(address).ip for address in list_local_addresses()]
+    nearby = sorted(local, key=lambda ip: [(ip != item.ip, ip not in item.network) for item in virtual])
+    return str(nearby[0]) if virtual and nearby else LOOPBACK_ADDRESS
 
 
 def _find_port_owners(facts: Mapping[str, ProcessFacts], address: str) -> dict[int, str]:
@@ -115,6 +135,12 @@ def build_monitor(
     """Return the monitor, or None if the group has nothing to check."""
     if request is None:
         spec = _repeat_own_check(objects)
+    elif request.command:
+        has_address = bool(_list_virtual_ips(objects))
+        script = mpb.ScriptMonitor(
+            command=[*SHELL, request.command], env={} if has_address else {"HASYS_ADDRESS": LOOPBACK_ADDRESS}
+        )
+        spec = mpb.MonitorSpec(script=script, at_virtual_ip=has_address)
     else:
         # The certificate is not the subject of the proof, and may come from a CA that only the clients know.
         check = mpb.HttpMonitor(

@@ -1,4 +1,4 @@
-"""Find the databases on other machines that an application uses, and that a drill could not reach."""
+"""Find the databases and directory services that an application uses, and that a drill could not reach."""
 
 from __future__ import annotations
 
@@ -6,7 +6,12 @@ import re
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address, ip_interface
 
+from hasys.comparison import user_lookup
+from hasys.comparison.collector import Collector, GroupRequest
+from hasys.comparison.machine import Machine
+from hasys.comparison.requirements import Requirements
 from hasys.features.protect.steps.services.processes import inspect_processes, list_unit_processes
+from hasys.model.difference_rules import USER_LOOKUP
 from hasys.model.unit_status import UnitStatus
 from hasys.node.address import list_local_addresses
 from hasys.node.programs import query
@@ -35,3 +40,11 @@ def find_remote_backends(units: Iterable[UnitStatus], *, include_closed: bool) -
             if host not in local and not ip_address(host).is_loopback
         }
     )
+
+
+def needs_directory(units: Iterable[str]) -> bool:
+    """Return whether the comparison counts a directory service among the dependencies of the units."""
+    if not user_lookup.find_directories(machine := Machine()):
+        return False
+    request = GroupRequest(Requirements(units=tuple(units)))
+    return USER_LOOKUP in Collector(machine, ()).collect({"": request}, b"")[""].discovered

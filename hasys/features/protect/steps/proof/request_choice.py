@@ -39,6 +39,8 @@ class ProofRequest:
     contains: str
     reaches: tuple[str, ...]
     is_static: bool
+    command: str = ""
+    """The shell command of a client, which takes the place of the URL."""
 
     @property
     def rank(self) -> tuple[int, bool, bool]:

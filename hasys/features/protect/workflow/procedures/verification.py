@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hasys.api.schema.proofs import ProofOutcome
+from hasys.api.schema.proofs import ProofOutcome, advise_request, is_proven
 from hasys.api.schema.prose_fields import get_prose
 from hasys.features.protect.workflow import proof
 from hasys.features.protect.workflow.procedures.session import Session
@@ -20,14 +20,19 @@ DRILL, SWITCHOVER, NONE = "drill", "switchover", "none"
 
 @dataclass(frozen=True, slots=True)
 class ProofOptions:
-    """The options ``--url`` and ``--proof``, which are empty unless the user has given them."""
+    """The options ``--url``, ``--proof`` and ``--client``, which are empty unless the user has given them."""
 
     url: str = ""
     method: str = ""
+    client: str = ""
+
+    @property
+    def names_request(self) -> bool:
+        return bool(self.url or self.client)
 
     @property
     def is_requested(self) -> bool:
-        return bool(self.url or self.method)
+        return self.names_request or bool(self.method)
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +107,13 @@ def _prove(session: Session, plan: ProofPlan) -> str:
     monitor, method, group = plan.monitor, plan.options.method, plan.monitor.metadata.group
     timeout = session.timeout
     if cause := session.run(lambda cluster: proof.wait_for_answer(cluster, monitor, timeout)):
+        if monitor.spec.HasField("script") and monitor.spec.proof.reaches:
+            return msg(
+                "proof.client_fails_on_active",
+                "the client of the proof fails on the Active ({cause}); test the application at its virtual IP, or "
+                "run 'hasys protect --group {group} --client COMMAND' with another command",
+                cause=cause, group=group,
+            )  # fmt: skip
         return msg(
             "proof.answer_changed",
             "the check of the proof fails on the Active ({cause}); test the application at its virtual IP, and if only "
@@ -128,8 +140,16 @@ def _prove(session: Session, plan: ProofPlan) -> str:
     else:
         return _advise_switchover(group)
     cause = get_prose(result, "trouble")
-    if result.outcome == ProofOutcome.PASSED:
+    if is_proven(result):
         session.on_progress(concat(msg("proof.passed", "The proof passed on {node}.", node=node), " ", plan.coverage))
+        return ""
+    if result.outcome == ProofOutcome.PASSED:
+        shown = msg(
+            "proof.only_started",
+            "Group {group} started on {node} and passed its monitors. That is no proof without a request; {advice}.",
+            group=group, node=node, advice=advise_request(group),
+        )  # fmt: skip
+        session.on_progress(shown)
         return ""
     if result.outcome == ProofOutcome.FAILED:
         return msg("proof.failed_on", "the proof on {node} failed: {cause}", node=node, cause=cause)
