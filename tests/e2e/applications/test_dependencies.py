@@ -1,0 +1,107 @@
+"""Tests for services that depend on the host name or on a directory service, or that save their data late."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.e2e.applications.images import Software
+from tests.e2e.applications.office import VIP, Office, open_office
+from tests.e2e.applications.year.ejabberd import EJABBERD
+from tests.support.messages import has_message
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+FILE_SERVER = Software(
+    ["slapd ldap-utils samba samba-vfs-modules smbclient", "nslcd libnss-ldapd"],
+    r"""
+ldapadd -Q -Y EXTERNAL -H ldapi:/// </usr/share/doc/samba/examples/LDAP/samba.ldif
+ldapadd -x -D cn=admin,dc=office,dc=example -w example <<END
+dn: cn=staff,dc=office,dc=example
+objectClass: posixGroup
+gidNumber: 10000
+
+dn: uid=kim,dc=office,dc=example
+objectClass: account
+objectClass: posixAccount
+cn: kim
+uidNumber: 10001
+gidNumber: 10000
+homeDirectory: /home/kim
+END
+printf 'uid nslcd\ngid nslcd\nuri ldap://127.0.0.1/\nbase dc=office,dc=example\n' >/etc/nslcd.conf
+echo nss_initgroups_ignoreusers ALLLOCAL >>/etc/nslcd.conf
+sed -i -E '/^(passwd|group):/s/$/ ldap/' /etc/nsswitch.conf; systemctl restart nslcd
+cat >/etc/samba/smb.conf <<END
+[global]
+server role = standalone server
+passdb backend = ldapsam:ldap://127.0.0.1
+ldap suffix = dc=office,dc=example
+ldap admin dn = cn=admin,dc=office,dc=example
+ldap ssl = off
+[docs]
+path = /data/docs
+read only = no
+END
+smbpasswd -w example; systemctl disable nmbd
+install -d -o kim -g staff /data/docs; echo text >/data/docs/letter
+printf 'example\nexample\n' | smbpasswd -s -a kim
+printf 'username = kim\npassword = example\n' | install -m 600 /dev/stdin /root/probe.auth
+""",
+    "slapd slapd/domain string office.example\nslapd slapd/password1 password example\n"
+    "slapd slapd/password2 password example",
+)
+LATE_SAVERS = Software(
+    ["mosquitto mosquitto-clients victoria-metrics curl ejabberd"],
+    r"printf 'listener 1883\nallow_anonymous true\n' >/etc/mosquitto/conf.d/plant.conf",
+    EJABBERD.software.answers,
+)
+
+
+def read_group(office: Office) -> dict:
+    return json.loads(office["n1"].run("hasys status -o json 2>/dev/null", check=False).output)["groups"][0]
+
+
+def test_user_of_a_directory_logs_in_to_samba_after_a_move(images) -> None:
+    client = "smbclient //$HASYS_ADDRESS/docs -A /root/probe.auth -c ls"
+    protect = f"hasys protect smbd slapd --group files --address {VIP} --yes --client '{client}'"
+    with open_office(images, FILE_SERVER) as office:
+        refusal = office.sh("n1", protect, check=False)
+        assert refusal.status == 1
+        assert has_message(refusal.output, "protect.samba_name_fix", name="N1")
+        office["n1"].run("sed -i '1a netbios name = N1' /etc/samba/smb.conf")
+        output = office.sh("n1", f"{protect} --dry-run").output
+        assert has_message(output, "preparation.connect_directory")
+        assert has_message(output, "proof.directory_service")
+        office.sh("n1", f"{protect} --proof switchover")
+        office.wait_redundant("files")
+        assert has_message(office.sh("n1", "hasys status files").output, "proof.by_move")
+        assert read_group(office)["active"] == "n2"
+        office["n2"].run("getent passwd kim && ! grep kim /etc/passwd")
+        office["n1"].run("systemctl disable nslcd")
+        office.wait_success("n2", "hasys doctor diff files | grep lookup:users")
+        assert not read_group(office)["redundant"]
+
+
+def test_plan_warns_of_late_saving_and_only_a_client_proves_a_broker(images) -> None:
+    with open_office(images, LATE_SAVERS) as office:
+        office.wait_success("n1", "curl -fsS http://127.0.0.1:8428/api/v1/import/prometheus -d 'temperature 21'")
+        office.wait_success("n1", "ejabberdctl status")
+        office.wait_success("n1", "find /var/lib/victoria-metrics -name items.bin | grep .")
+        for unit, sign in (("victoria-metrics", "risk.no_journal"), ("ejabberd", "risk.buffered_log")):
+            assert has_message(office.sh("n1", f"hasys protect {unit} --address {VIP} --dry-run").output, sign)
+
+        office["n1"].run("systemctl stop victoria-metrics ejabberd")
+        output = office.sh("n1", f"hasys protect mosquitto --address {VIP} --yes --proof drill").output
+        assert has_message(output, "risk.saves_periodically", names="autosave_interval")
+        assert has_message(output, "proof.only_started")
+        assert has_message(office.sh("n1", "hasys status mosquitto").output, "proof.started_in_drill")
+        assert has_message(office.sh("n1", "hasys doctor", check=False).output, "risk.saves_periodically")
+
+        add = "hasys protect --group mosquitto --yes --proof drill --client"
+        assert has_message(office.sh("n1", f"{add} true", check=False).output, "proof.client_proves_nothing")
+        office.sh("n1", f"{add} 'mosquitto_pub -h $HASYS_ADDRESS -q 1 -t probe -m 1'", check=False)
+        office.sh("n1", "hasys doctor diff mosquitto --fix --yes; hasys protect --group mosquitto --yes --proof drill")
+        assert has_message(office.sh("n1", "hasys status mosquitto").output, "proof.by_drill")
+        assert [proof["proven"] for proof in read_group(office)["proofs"]] == [True]
