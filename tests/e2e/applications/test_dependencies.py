@@ -8,7 +8,9 @@ import pytest
 
 from tests.e2e.applications.images import Software
 from tests.e2e.applications.office import VIP, Office, open_office
+from tests.e2e.applications.year.base import Service
 from tests.e2e.applications.year.ejabberd import EJABBERD
+from tests.e2e.applications.year.victoria_metrics import VICTORIA_METRICS
 from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -52,10 +54,8 @@ printf 'username = kim\npassword = example\n' | install -m 600 /dev/stdin /root/
     "slapd slapd/domain string office.example\nslapd slapd/password1 password example\n"
     "slapd slapd/password2 password example",
 )
-LATE_SAVERS = Software(
-    ["mosquitto mosquitto-clients victoria-metrics curl ejabberd"],
-    r"printf 'listener 1883\nallow_anonymous true\n' >/etc/mosquitto/conf.d/plant.conf",
-    EJABBERD.software.answers,
+BROKER = Software(
+    ["mosquitto mosquitto-clients"], r"printf 'listener 1883\nallow_anonymous true\n' >/etc/mosquitto/conf.d/plant.conf"
 )
 
 
@@ -84,15 +84,23 @@ def test_user_of_a_directory_logs_in_to_samba_after_a_move(images) -> None:
         assert not read_group(office)["redundant"]
 
 
-def test_plan_warns_of_late_saving_and_only_a_client_proves_a_broker(images) -> None:
-    with open_office(images, LATE_SAVERS) as office:
-        office.wait_success("n1", "curl -fsS http://127.0.0.1:8428/api/v1/import/prometheus -d 'temperature 21'")
-        office.wait_success("n1", "ejabberdctl status")
-        office.wait_success("n1", "find /var/lib/victoria-metrics -name items.bin | grep .")
-        for unit, sign in (("victoria-metrics", "risk.no_journal"), ("ejabberd", "risk.buffered_log")):
-            assert has_message(office.sh("n1", f"hasys protect {unit} --address {VIP} --dry-run").output, sign)
+@pytest.mark.parametrize(
+    ("service", "sign"),
+    [(VICTORIA_METRICS, "risk.no_journal"), (EJABBERD, "risk.buffered_log")],
+    ids=["samples", "xmpp"],
+)
+def test_plan_warns_of_late_saving(images, service: Service, sign: str) -> None:
+    with open_office(images, service.server_software) as office:
+        office.wait_success("n1", f"systemctl is-active {service.name}")
+        if service is VICTORIA_METRICS:  # An empty database has no data files yet.
+            office["n1"].run("apt-get -qq -y install curl")
+            office.wait_success("n1", service.call("127.0.0.1", "store item-first"))
+            office.wait_success("n1", "find /var/lib/victoria-metrics -name items.bin | grep .")
+        assert has_message(office.sh("n1", f"hasys protect {service.name} --address {VIP} --dry-run").output, sign)
 
-        office["n1"].run("systemctl stop victoria-metrics ejabberd")
+
+def test_only_a_client_proves_a_broker(images) -> None:
+    with open_office(images, BROKER) as office:
         output = office.sh("n1", f"hasys protect mosquitto --address {VIP} --yes --proof drill").output
         assert has_message(output, "risk.saves_periodically", names="autosave_interval")
         assert has_message(output, "proof.only_started")
