@@ -18,7 +18,8 @@ def record_check(monitor: pb.Monitor, node: str, result: mpb.MonitorResult) -> N
     has_moved, last = node != status.serving_node, status.results.get(node)
     if not status.serving_node:
         status.first_node = node
-        if result.state == "Failed" and monitor.spec.HasField("http"):  # The unprotected server has answered it.
+        is_request = monitor.spec.HasField("http") or bool(monitor.spec.proof.reaches)
+        if result.state == "Failed" and is_request:  # The unprotected server has answered it.
             _record(monitor, node, ProofMethod.START, ProofOutcome.FAILED, get_prose(result, "message"))
     elif result.state == "Ok":
         if not has_moved and last is not None and last.method == ProofMethod.START:

@@ -71,6 +71,13 @@ def test_results(history: str, expected: str) -> None:
     assert list(proofs.explain_failures(GROUP, [pb.Object(monitor=monitor)])) == ["n2"] * ("Failed" in expected)
 
 
+@pytest.mark.parametrize(("reaches", "outcomes"), [(["smbd.service"], ["Failed"]), ([], [])])
+def test_client_that_fails_at_the_first_start_is_a_failure(reaches: list[str], outcomes: list[str]) -> None:
+    monitor = pb.Monitor(spec={"proof": {"reaches": reaches}, "script": {"command": ["client"]}})
+    record_check(monitor, "n1", mpb.MonitorResult(state="Failed", message="refused"))
+    assert [result.outcome for result in proofs.list_results(GROUP, [monitor])] == outcomes
+
+
 def test_failure_on_a_removed_node_does_not_count() -> None:
     assert not proofs.explain_failures(GROUP, [pb.Object(monitor=play("n1:Ok n4:fails"))])
 
