@@ -41,7 +41,14 @@ def test_service_that_opens_a_file_for_each_change_shows_no_sign(data: Path) -> 
 
 @pytest.mark.parametrize(
     ("settings", "warns"),
-    [("", True), ("autosave_interval 0", True), ("#autosave_interval 1", True), ("autosave_interval 1", False)],
+    [
+        ("", True),
+        ("autosave_interval 0", True),
+        ("#autosave_interval 1", True),
+        ("autosave_interval 1", False),
+        ("persistence true\nautosave_interval 1", False),
+        ("persistence false\nautosave_interval 1", True),
+    ],
 )
 def test_setting_for_periodic_saving(data: Path, settings: str, warns: bool) -> None:
     data.with_name("program").write_bytes(b"\0autosave_interval\0")

@@ -101,7 +101,8 @@ def _saves_at_once(names: Collection[str], paths: Sequence[str]) -> bool:
     files = (file for path in paths for file in list_config_files(Path(path)))
     lines = (line for file in files for line in read_or_empty(file, MAX_FILE_BYTES).decode("latin-1").splitlines())
     rows = (line.replace("=", " ").replace(":", " ").split() for line in lines)
-    return {row[1] for row in rows if len(row) > 1 and row[0] in names} == {"1"}
+    pairs = {(row[0], row[1]) for row in rows if len(row) > 1}
+    return {value for name, value in pairs if name in names} == {"1"} and ("persistence", "false") not in pairs
 
 
 def read_last_stop(unit: str) -> tuple[float, float] | None:
