@@ -66,7 +66,9 @@ _APPLICATION_ROOT = re.compile(r"/(opt|srv|usr/local)/(?!(s?bin|lib|libexec|etc|
 _PROGRAM_NAME = re.compile(r"[\w./][\w./@+-]{0,4095}")
 _MODULE_PATHS = ("PYTHONPATH", "CLASSPATH", "NODE_PATH")
 _CLASS_PATH_OPTIONS = ("-cp", "-classpath", "--class-path", "-p", "--module-path")
-_COMMAND_WORD = re.compile(r"(?:^|[;|&(]|\b(?:exec|then|do|if))[ \t]*([a-z][\w.+-]{1,255}+)(?=\s|$)", re.MULTILINE)
+_COMMAND_WORD = re.compile(
+    r"(?:^|[;|&(]|\b(?:exec|then|do|if))[ \t]*(?:timeout \d{1,9}s? )?([a-z][\w.+-]{1,255}+)(?=\s|$)", re.MULTILINE
+)
 _DYNAMIC_IDS = range(61184, 65520)
 """The IDs that systemd allocates to a service for as long as it runs."""
 _PAM_WITHOUT_LOGINS = re.compile(r"cron|at$|sudo|util-linux|systemd|samba|postgresql|mariadb|mysql")

@@ -12,12 +12,13 @@ from hasys.cli.commands.new.display_name_option import with_display_name
 from hasys.cli.feature_table import NEW_GROUP_OFFERS
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import echo
+from hasys.comparison.machine import Machine
 from hasys.features.protect.commands import jobs, proposal
 from hasys.features.protect.commands.local_parts import with_local_parts
 from hasys.features.protect.commands.proof import plan_proof
 from hasys.features.protect.commands.request import Request
 from hasys.features.protect.commands.standbys import propose_standbys
-from hasys.features.protect.steps.proof.client_request import list_client_files
+from hasys.features.protect.steps.proof.client_request import find_client_files
 from hasys.features.protect.steps.services import inspection
 from hasys.features.protect.workflow import protect as workflow
 from hasys.features.protect.workflow import service_manifest
@@ -145,7 +146,8 @@ def _complete_manifest(manifest: str, request: Request) -> str:
 def _check_findings(request: Request, profile: ServiceProfile, objects: Sequence[pb.Object]) -> Standbys:
     """Print the plans for the other nodes and the warnings about all, and refuse if there is an obstacle."""
     needs = derive_needs(request.group, profile.prerequisites, objects, request.jobs, request.skipped)
-    needs = replace(needs, paths=(*needs.paths, *list_client_files(request.proof.client)))
+    client_files, _ = find_client_files(request.proof.client, Machine())
+    needs = replace(needs, paths=(*needs.paths, *client_files))
     standbys = propose_standbys(request.session, needs, profile.prerequisites, request.nodes, request.report)
     _report_findings(request, profile.findings + standbys.findings)
     return standbys

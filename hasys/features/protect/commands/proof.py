@@ -14,6 +14,8 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.output.printing import print_message
+from hasys.comparison.machine import Machine
+from hasys.features.protect.steps.proof.client_request import find_client_files
 from hasys.features.protect.steps.proof.monitor import build_monitor, choose_request, try_client
 from hasys.features.protect.steps.proof.remote_backends import find_remote_backends, needs_directory
 from hasys.features.protect.steps.proof.request_choice import ProofRequest
@@ -68,9 +70,18 @@ def plan_proof(
             msg(
                 "proof.client_is_public",
                 "--client will run as root every five minutes, and every viewer of the group can read it, so it must "
-                "take any password from a file",
+                "take any password from a file in /etc",
             )
         )
+        for path in find_client_files(options.client, Machine())[1]:
+            report.warn(
+                msg(
+                    "proof.client_file_not_copied",
+                    "--client names {path}, which hasys does not copy to the other nodes for it; if the command reads "
+                    "that file, move it to /etc",
+                    path=path,
+                )
+            )
     if request is None and options.method != NONE:
         with _warn_of_errors(report):
             request = choose_request(running, listeners, objects, "")

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
-import re
-import shutil
 from contextlib import suppress
 
+from hasys.comparison.collector import Collector, GroupRequest
 from hasys.comparison.config_text import find_paths
+from hasys.comparison.machine import Machine
+from hasys.comparison.requirements import Invocation, Requirements
 from hasys.features.protect.steps.proof.activity import ActivityMeter
 from hasys.features.protect.steps.proof.request_choice import REQUEST_TIMEOUT_SECONDS, ProofRequest
 from hasys.model.coded_messages import concat, msg
@@ -19,7 +20,9 @@ SHELL = ("sh", "-c")
 MAX_COMMAND_CHARS = 4096
 _MAX_OUTPUT_BYTES = 64 * 1024
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_COMMAND_WORD = re.compile(r"(?:^|[;|&(])[ \t]*+(?:timeout \d{1,9}s? )?([A-Za-z][\w.+-]{0,255}+)", re.MULTILINE)
+_WITHOUT_SERVERS = (
+    "unshare", "--net", *SHELL, 'ip link set lo up && ip address replace "$HASYS_ADDRESS" dev lo && exec "$@"', "sh",
+)  # fmt: skip
 
 
 def examine_client(command: str, address: str, meter: ActivityMeter, front: str) -> ProofRequest:
@@ -49,13 +52,12 @@ def examine_client(command: str, address: str, meter: ActivityMeter, front: str)
             )  # fmt: skip
 
     request()
-    # Some clients exit with status 0 even without a server. One that uses a Unix socket shows in the measurement.
-    needs_network = bool(_run(command, address, "unshare", "--net"))
-    if not (reaches := meter.find_reached(request) or [front] * needs_network):
+    # A client that uses a Unix socket shows only in the measurement.
+    if not (reaches := meter.find_reached(request) or [front] * _needs_server(command, address)):
         raise Refused(
             msg(
                 "proof.client_proves_nothing",
-                "--client also succeeds when it cannot reach the application; make it connect to $HASYS_ADDRESS and "
+                "--client was not seen to need the application; make it connect to $HASYS_ADDRESS and "
                 "test the answer, for example with '| grep TEXT'",
             )
         )
@@ -63,11 +65,24 @@ def examine_client(command: str, address: str, meter: ActivityMeter, front: str)
     return ProofRequest("", 0, "", tuple(reaches), is_static=False, command=command)
 
 
-def list_client_files(command: str) -> list[str]:
-    """Return the programs and files that a command names, which every node needs in order to run it."""
+def _needs_server(command: str, address: str) -> bool:
+    """Return whether the command fails where the address exists, but nothing listens. Some clients never fail."""
+    return (
+        "HASYS_ADDRESS" in command  # A server at a fixed address would pass the proof on every node.
+        and not _run("true", address, *_WITHOUT_SERVERS)
+        and bool(_run(command, address, *_WITHOUT_SERVERS))
+    )
+
+
+def find_client_files(command: str, machine: Machine) -> tuple[list[str], list[str]]:
+    """Return the programs and files of a command that the comparison keeps equal, and the other files that it names."""
     text = command[:MAX_COMMAND_CHARS]
-    programs = (shutil.which(word, path=_PATH) or "" for word in _COMMAND_WORD.findall(text))
-    return [path for path in dict.fromkeys((*programs, *find_paths(text))) if os.path.isfile(path)]
+    request = GroupRequest(Requirements(helpers=(Invocation((*SHELL, text)),)))
+    discovered = Collector(machine, ()).collect({"": request}, b"")[""].discovered if text else {}
+    keys = (key.partition(":") for key, is_required in discovered.items() if is_required)
+    compared = [path for kind, _, path in keys if kind in ("program", "file")]
+    named = (path for path in find_paths(text) if machine.locate(path).is_file)
+    return compared, [path for path in named if path not in compared and not path.startswith("/etc/")]
 
 
 def _run(command: str, address: str, *wrapper: str) -> str:
