@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 from hasys.comparison.config_text import significant_lines
 from hasys.comparison.machine import Machine
+from hasys.model.difference_rules import DIRECTORY_SERVER
 
 NSSWITCH_FILE, NSLCD_FILE = "/etc/nsswitch.conf", "/etc/nslcd.conf"
 DATABASES = ("passwd", "group", "shadow")
@@ -28,20 +29,25 @@ def find_directories(machine: Machine) -> set[str]:
     def is_used(source: str) -> bool:
         if source == "sss":
             return bool(set(_read_values(machine, source, "id_provider")) - {"files"})
-        return source != "winbind" or _is_enabled(machine, DAEMONS[source]) or machine.is_managed("/etc/samba")
+        return source != "winbind" or DAEMONS[source] in _list_enabled(machine) or machine.is_managed("/etc/samba")
 
     return machine.memoize("directories", lambda: set(filter(is_used, {source for _, source in list_sources(machine)})))
 
 
 def describe(machine: Machine) -> list[str]:
     """Return the settings that another node needs in order to find the same users. It may ask another server."""
-    parts = [format_source(name, source) for name, source in list_sources(machine)]
+    used = find_directories(machine)
+    parts = [format_source(name, source) for name, source in list_sources(machine) if source in used]
     pam = " ".join(line for path in _PAM_FILES for line in _read_lines(machine, path))
-    for source in sorted({source for _, source in list_sources(machine)}):
-        name = "base" if source == "ldap" else "domains"
-        parts += (f"{name} {value.lower().replace(', ', ',')}" for value in _read_values(machine, source, name))
-        parts += [DAEMONS[source]] if _is_enabled(machine, DAEMONS[source]) else []
+    enabled = _list_enabled(machine)
+    for source in sorted(used):
+        parts += (f"base {value.lower().replace(', ', ',')}" for value in _read_values(machine, source, "base"))
+        domains = " ".join(_read_values(machine, source, "domains")).lower().replace(",", " ")
+        parts += (f"domain {name}" for name in sorted(domains.split()))
+        parts += [DAEMONS[source]] if DAEMONS[source] in enabled else []
         parts += [module] if (module := f"pam_{source}.so") in pam else []
+        if asks_only_loopback(machine, source):  # The same settings find nobody on a node without the server.
+            parts += sorted(filter(DIRECTORY_SERVER.fullmatch, enabled))
     return list(dict.fromkeys(parts))
 
 
@@ -51,11 +57,16 @@ def format_source(database: str, source: str) -> str:
 
 def is_served_here(machine: Machine, units: Collection[str]) -> bool:
     """Return whether a Standby cannot ask the directory, because its server or its client moves with ``units``."""
-    return any(
-        DAEMONS[source] in units
-        or any(map(_LOOPBACK_URI.search, _read_values(machine, source, "uri" if source == "ldap" else "ldap_uri")))
-        for source in find_directories(machine)
+    has_server, sources = any(map(DIRECTORY_SERVER.fullmatch, units)), find_directories(machine)
+    return bool(sources) and all(
+        has_server if asks_only_loopback(machine, source) else DAEMONS[source] in units for source in sources
     )
+
+
+def asks_only_loopback(machine: Machine, source: str) -> bool:
+    values = _read_values(machine, source, "uri" if source == "ldap" else "ldap_uri")
+    uris = " ".join(values).replace(",", " ").split()
+    return bool(uris) and all(map(_LOOPBACK_URI.search, uris))
 
 
 def is_directory_account(machine: Machine, database: str, name: str) -> bool:
@@ -78,8 +89,6 @@ def _read_values(machine: Machine, source: str, name: str) -> list[str]:
     return [line[len(name) :].lstrip(" =") for line in lines if line.startswith((f"{name} ", f"{name}="))]
 
 
-def _is_enabled(machine: Machine, unit: str) -> bool:
-    script = unit.removesuffix(".service")
-    return unit in machine.list_directory("/etc/systemd/system/multi-user.target.wants") or any(
-        name[0] == "S" and name[3:] == script for name in machine.list_directory("/etc/rc3.d")
-    )
+def _list_enabled(machine: Machine) -> set[str]:
+    scripts = (f"{name[3:]}.service" for name in machine.list_directory("/etc/rc3.d") if name[0] == "S")
+    return {*machine.list_directory("/etc/systemd/system/multi-user.target.wants"), *scripts}

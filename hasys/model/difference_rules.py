@@ -7,7 +7,8 @@ a newer package on the Standby is harmless, and an older one may be unable to re
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import re
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import field
 from datetime import UTC, datetime, timedelta
 
@@ -26,6 +27,8 @@ SOFTWARE_KEY = "software:"
 """The prefix of the keys for programs that no package provides."""
 USER_LOOKUP, LOOKUP_SEPARATOR = "lookup:users", "; "
 """The key for the way in which users are looked up, and the separator of the settings in its value."""
+DIRECTORY_SERVER = re.compile(r"(slapd|dirsrv@.+|samba-ad-dc|samba)\.service")
+"""The units of LDAP servers."""
 VALIDITY = ("not_before", "not_after")
 """The attributes with the dates of a certificate, in seconds since 1970."""
 _RENEWAL_FRACTION = 0.1
@@ -251,8 +254,15 @@ def _assess_lookup(active: NodeFact, standby: NodeFact) -> Assessment:
     return Assessment(_contrast_attribute("value", active, standby), is_breaking=False)
 
 
-def describe_lookup_gap(lacking: Iterable[str], node: str, source: str) -> str:
+def describe_lookup_gap(lacking: Collection[str], node: str, source: str) -> str:
     """Describe the settings of a directory service that ``node`` lacks."""
+    if server := next(filter(DIRECTORY_SERVER.fullmatch, lacking), ""):
+        return msg(
+            "difference.local_directory",
+            "{source} looks up users in its own {unit}, which {node} does not run; add that unit to the group, or run "
+            "a replica of the directory on {node}",
+            source=source, unit=server, node=node,
+        )  # fmt: skip
     return msg(
         "difference.user_lookup",
         "{node} does not look up users as {source} does, because it lacks {settings}; {advice}",

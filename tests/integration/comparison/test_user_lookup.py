@@ -4,16 +4,24 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.comparison import user_lookup
 from hasys.comparison.machine import Machine
-from hasys.features.protect.steps.preparation.blueprint import FILE, USER, Account, Blueprint, Entry
-from hasys.features.protect.steps.preparation.directory_service import add_ldap, plan_lookup, with_numeric_owners
+from hasys.comparison.requirements import Requirements
+from hasys.features.protect.steps.preparation.blueprint import FILE, USER, Account, Blueprint, Entry, Package, Software
+from hasys.features.protect.steps.preparation.directory_service import (
+    add_client,
+    add_ldap,
+    plan_lookup,
+    with_numeric_owners,
+    without_unused_client,
+)
 from hasys.model.difference_rules import USER_LOOKUP, NodeFact, assess
 from hasys.model.preparation import Needs
-from tests.integration.comparison.machines import Node
+from tests.integration.comparison.machines import SERVICE, Node
 from tests.support.messages import has_message
 
 KIM = Account(USER, "kim", 10001, is_local=False)
@@ -72,10 +80,43 @@ def test_modules_that_are_only_listed_do_not_count(nodes: tuple[Node, Node]) -> 
 
 
 def test_users_of_a_directory_on_the_active_are_not_expected_on_a_standby(nodes: tuple[Node, Node]) -> None:
-    node = nodes[0]
-    assert "user:app" in node.collect().discovered
+    node, with_server = nodes[0], SERVICE + Requirements(units=("slapd.service",))
+    assert "user:app" in node.collect(with_server).discovered
+    connect(node, uri="ldap://127.0.0.1/ ldap://replica.example")
+    assert "user:app" in node.collect(with_server).discovered
     connect(node, uri="ldap://127.0.0.1/")
-    assert {"user:app", USER_LOOKUP} & node.collect().discovered.keys() == {USER_LOOKUP}
+    assert {"user:app", USER_LOOKUP} & node.collect(with_server).discovered.keys() == {USER_LOOKUP}
+
+
+def test_local_directory_server_outside_the_group_is_needed_on_each_node(nodes: tuple[Node, Node]) -> None:
+    first, second = nodes
+    for node in nodes:
+        connect(node, uri="ldap://127.0.0.1/")
+    first.write("/etc/rc3.d/S01slapd", "")
+    assert "user:app" in first.collect().discovered
+    assert "user:app" in first.collect(SERVICE + Requirements(units=("nslcd.service",))).discovered
+    difference = compare(first, second)
+    assert difference.is_breaking
+    assert has_message(difference.message, "difference.local_directory", unit="slapd.service")
+    second.write("/etc/rc3.d/S01slapd", "")
+    assert compare(first, second) is None
+
+
+def test_loopback_address_is_copied_only_with_its_server(nodes: tuple[Node, Node]) -> None:
+    connect(nodes[0], uri="ldapi:///")
+    assert not add_client(Mock(), Machine(str(nodes[0].root)), ["smbd.service"])
+    assert add_client(Mock(), Machine(str(nodes[0].root)), ["smbd.service", "slapd.service"])
+
+
+def test_unused_sources_and_the_order_of_domains_make_no_difference(nodes: tuple[Node, Node]) -> None:
+    first, second = nodes
+    connect(second)
+    first.write("/etc/nsswitch.conf", "passwd: files sss ldap winbind\ngroup: files ldap winbind\n")
+    assert compare(first, second) is None
+    for node, domains in zip(nodes, ("a, b", "b,a"), strict=True):
+        node.write("/etc/nsswitch.conf", "passwd: files sss\n")
+        node.write("/etc/sssd/sssd.conf", f"[sssd]\ndomains = {domains}\n[domain/a]\nid_provider = ad\n")
+    assert compare(first, second) is None
 
 
 def test_plan_connects_a_bare_standby_and_otherwise_explains(nodes: tuple[Node, Node]) -> None:
@@ -95,6 +136,28 @@ def test_plan_connects_a_bare_standby_and_otherwise_explains(nodes: tuple[Node, 
     connect(second)
     assert has_message(plan([]).judge([KIM]).obstacles[0], "difference.connect_directory")
     assert not plan([], serves_directory=True).judge([KIM]).obstacles
+
+
+def test_standby_with_another_client_gets_neither_nslcd_nor_its_password(nodes: tuple[Node, Node]) -> None:
+    node, names = nodes[1], ("samba", "nslcd", "libnss-ldapd")
+    software = Software(packages=tuple(Package(name, "1") for name in names), used=names, wanted=names)
+    entries = (Entry("/etc/nslcd.conf", FILE),)
+    blueprint = Blueprint(Needs("files", "n1"), software, entries=entries, user_lookup=("passwd: ldap",))
+    assert without_unused_client(blueprint, Machine(str(node.root)), ()) == blueprint
+    node.write("/etc/nsswitch.conf", "passwd: files ldap\n")
+    assert without_unused_client(blueprint, Machine(str(node.root)), ["nslcd"]) == blueprint
+    reduced = without_unused_client(blueprint, Machine(str(node.root)), ["libnss-ldap"])
+    assert ([package.name for package in reduced.software.packages], reduced.entries) == (["samba"], ())
+
+
+def test_file_that_authselect_generates_is_not_edited(nodes: tuple[Node, Node]) -> None:
+    node = nodes[1]
+    node.write("/etc/authselect/nsswitch.conf", "passwd: files\n")
+    (node.root / "etc/nsswitch.conf").unlink()
+    (node.root / "etc/nsswitch.conf").symlink_to("authselect/nsswitch.conf")
+    entries = (Entry("/etc/nslcd.conf", FILE),)
+    blueprint = Blueprint(Needs("files", "n1"), entries=entries, user_lookup=("passwd: ldap",))
+    assert not plan_lookup(blueprint, Machine(str(node.root)), "n2", ["nslcd"]).connects
 
 
 def test_ldap_is_added_once_and_the_rest_of_the_file_stays() -> None:

@@ -1,14 +1,14 @@
 """Connect a Standby to the source's directory service, or explain how to.
 
-Only lookups through nslcd are copied. sssd and winbind need an account for each machine, and PAM would let the
-directory's users log in to the Standby, which is the administrator's decision.
+Only lookups through nslcd are copied. sssd and winbind need an account for each machine, and PAM decides who
+may log in to the Standby, which is left to the administrator.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hasys.comparison import user_lookup
@@ -30,13 +30,14 @@ _MACHINE_CREDENTIALS = ("krb5_ccname", "sasl_mech", "tls_key")
 _TIMEOUT_SECONDS = 30.0
 
 
-def add_client(files: FileSurvey, machine: Machine) -> tuple[str, ...]:
+def add_client(files: FileSurvey, machine: Machine, units: Collection[str]) -> tuple[str, ...]:
     """Add the source's configuration of nslcd if it suits another machine, and return the packages that read it."""
     lines, parts = significant_lines(machine.read_text(NSLCD_FILE)), user_lookup.describe(machine)
     if (
         user_lookup.find_directories(machine) != {"ldap"}
         or UNIT not in parts
         or "pam_ldap.so" in parts
+        or (user_lookup.asks_only_loopback(machine, "ldap") and not user_lookup.is_served_here(machine, units))
         or any(line.startswith(_MACHINE_CREDENTIALS) for line in lines)
     ):
         return ()
@@ -44,6 +45,20 @@ def add_client(files: FileSurvey, machine: Machine) -> tuple[str, ...]:
     for path in find_paths("\n".join(line for line in lines if line.startswith("tls_cacertfile"))):
         files.add_if_missing(path)
     return _PACKAGES
+
+
+def without_unused_client(blueprint: Blueprint, machine: Machine, installed: Collection[str]) -> Blueprint:
+    """Leave out nslcd and its password if this machine has another client of a directory, which stays as it is."""
+    if (
+        not blueprint.user_lookup
+        or UNIT in blueprint.needs.units
+        or any(name in installed for name in _PACKAGES)
+        or not user_lookup.find_directories(machine)
+    ):
+        return blueprint
+    packages = tuple(package for package in blueprint.software.packages if package.name not in _PACKAGES)
+    entries = tuple(entry for entry in blueprint.entries if entry.path != NSLCD_FILE)
+    return replace(blueprint, software=replace(blueprint.software, packages=packages), entries=entries)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +74,8 @@ class LookupPlan:
     def describe(self) -> str:
         return msg(
             "preparation.connect_directory",
-            "look up users in LDAP as {source} does: add ldap to /etc/nsswitch.conf, and start nslcd",
+            "look up users in LDAP as {source} does, which can let them log in to this node: add ldap to "
+            "/etc/nsswitch.conf, and start nslcd",
             source=self.blueprint.needs.source,
         )
 
@@ -104,6 +120,7 @@ def plan_lookup(blueprint: Blueprint, machine: Machine, node: str, new_packages:
         and UNIT not in blueprint.needs.units
         and any(entry.path == NSLCD_FILE for entry in blueprint.entries)
         and user_lookup.find_directories(machine) <= {"ldap"}
+        and not machine.locate(NSSWITCH_FILE).path.startswith("/etc/authselect/")  # authselect would undo the edit.
     )
     return LookupPlan(blueprint, node, lacking, connects)
 

@@ -48,10 +48,12 @@ class Gap:
     """What this machine lacks at one moment."""
 
     def __init__(self, config: NodeConfig, blueprint: Blueprint) -> None:
-        self._config, self._blueprint = config, blueprint
+        self._config = config
         self.unfinished = Journal(work_directory(config) / "journal.json").state
         self.inventory = read_inventory()
         self._examiner = open_examiner(config, blueprint.managed_paths)
+        blueprint = directory_service.without_unused_client(blueprint, self._examiner.machine, self.inventory.packages)
+        self._blueprint = blueprint
         # The names and versions of another distribution's packages mean nothing here.
         self._is_same_platform = blueprint.software.platform == read_platform()
         self.packages = select_changes(blueprint.software, self.inventory) if self._is_same_platform else []

@@ -109,7 +109,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
         USER_LOOKUP not in needs.accepted and _has_directory_owners(files, examiner.machine)
     )
     if needs_directory:
-        used.update(directory_service.add_client(files, examiner.machine))
+        used.update(directory_service.add_client(files, examiner.machine, needs.units))
     software = _describe_software(inventory, files, needs, names["package"], used)
     cron_files = (path for paths in software.cron_files.values() for path in paths)
     edited = (path for path in cron_files if not examiner.packages.matches_package(path))
