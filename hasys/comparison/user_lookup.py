@@ -63,6 +63,16 @@ def is_served_here(machine: Machine, units: Collection[str]) -> bool:
     )
 
 
+def delays_local_users(machine: Machine, units: Collection[str]) -> bool:
+    """Return whether nslcd asks a server among ``units`` for the groups of local users, even where it is stopped."""
+    return (
+        ("group", "ldap") in list_sources(machine)
+        and asks_only_loopback(machine, "ldap")
+        and any(map(DIRECTORY_SERVER.fullmatch, units))
+        and not _read_values(machine, "ldap", "nss_initgroups_ignoreusers")
+    )
+
+
 def asks_only_loopback(machine: Machine, source: str) -> bool:
     values = _read_values(machine, source, "uri" if source == "ldap" else "ldap_uri")
     uris = " ".join(values).replace(",", " ").split()

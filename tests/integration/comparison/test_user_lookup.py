@@ -108,6 +108,19 @@ def test_loopback_address_is_copied_only_with_its_server(nodes: tuple[Node, Node
     assert add_client(Mock(), Machine(str(nodes[0].root)), ["smbd.service", "slapd.service"])
 
 
+def test_local_users_wait_for_a_directory_that_runs_elsewhere(nodes: tuple[Node, Node]) -> None:
+    node = nodes[0]
+
+    def delays(unit: str) -> bool:
+        return user_lookup.delays_local_users(Machine(str(node.root)), [unit])
+
+    assert not delays("slapd.service")
+    connect(node, uri="ldap://127.0.0.1/")
+    assert (delays("slapd.service"), delays("app.service")) == (True, False)
+    node.write("/etc/nslcd.conf", "uri ldap://127.0.0.1/\nnss_initgroups_ignoreusers ALLLOCAL\n")
+    assert not delays("slapd.service")
+
+
 def test_unused_sources_and_the_order_of_domains_make_no_difference(nodes: tuple[Node, Node]) -> None:
     first, second = nodes
     connect(second)

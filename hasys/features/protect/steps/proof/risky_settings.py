@@ -17,6 +17,8 @@ from dataclasses import dataclass
 from ipaddress import ip_interface
 from pathlib import Path
 
+from hasys.comparison.machine import Machine
+from hasys.comparison.user_lookup import delays_local_users
 from hasys.features.protect.steps.proof.late_saving import find_late_saving, read_open_data
 from hasys.features.protect.steps.proof.own_address import find_address_mentions
 from hasys.features.protect.steps.proof.web_sites import tomcat_directories
@@ -86,6 +88,19 @@ def find_risks(units: Mapping[str, UnitStatus], objects: Sequence[pb.Object]) ->
         for base in tomcat_directories(facts.arguments):
             yield from check_tomcat(unit, base)
     yield from _check_own_address(objects)
+    if delays_local_users(Machine(), units):
+        yield Risk(
+            msg(
+                "risk.lookup_waits",
+                "the LDAP server will run only on the Active, so logins and the start of services can wait for it "
+                "on the other nodes, and during a move",
+            ),
+            msg(
+                "risk.lookup_waits_fix",
+                "unless local users need its groups, add 'nss_initgroups_ignoreusers ALLLOCAL' to /etc/nslcd.conf on "
+                "each node, and restart nslcd",
+            ),
+        )
 
 
 def _check_saving(
