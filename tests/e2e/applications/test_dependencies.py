@@ -33,7 +33,6 @@ gidNumber: 10000
 homeDirectory: /home/kim
 END
 printf 'uid nslcd\ngid nslcd\nuri ldap://127.0.0.1/\nbase dc=office,dc=example\n' >/etc/nslcd.conf
-echo nss_initgroups_ignoreusers ALLLOCAL >>/etc/nslcd.conf
 sed -i -E '/^(passwd|group):/s/$/ ldap/' /etc/nsswitch.conf; systemctl restart nslcd
 cat >/etc/samba/smb.conf <<END
 [global]
@@ -49,13 +48,17 @@ END
 smbpasswd -w example; systemctl disable nmbd
 install -d -o kim -g staff /data/docs; echo text >/data/docs/letter
 printf 'example\nexample\n' | smbpasswd -s -a kim
-printf 'username = kim\npassword = example\n' | install -m 600 /dev/stdin /root/probe.auth
+printf 'username = kim\npassword = example\n' | install -m 600 /dev/stdin /etc/probe.auth
 """,
     "slapd slapd/domain string office.example\nslapd slapd/password1 password example\n"
     "slapd slapd/password2 password example",
 )
 BROKER = Software(
     ["mosquitto mosquitto-clients"], r"printf 'listener 1883\nallow_anonymous true\n' >/etc/mosquitto/conf.d/plant.conf"
+)
+ORDINARY_SERVERS = Software(
+    ["nginx php-fpm mariadb-server postgresql", "apache2 libapache2-mod-php"],
+    "sed -i 's/^Listen 80$/Listen 8080/' /etc/apache2/ports.conf",
 )
 
 
@@ -64,7 +67,7 @@ def read_group(office: Office) -> dict:
 
 
 def test_user_of_a_directory_logs_in_to_samba_after_a_move(images) -> None:
-    client = "smbclient //$HASYS_ADDRESS/docs -A /root/probe.auth -c ls"
+    client = "smbclient //$HASYS_ADDRESS/docs -A /etc/probe.auth -c ls"
     protect = f"hasys protect smbd slapd --group files --address {VIP} --yes --client '{client}'"
     with open_office(images, FILE_SERVER) as office:
         refusal = office.sh("n1", protect, check=False)
@@ -74,11 +77,13 @@ def test_user_of_a_directory_logs_in_to_samba_after_a_move(images) -> None:
         output = office.sh("n1", f"{protect} --dry-run").output
         assert has_message(output, "preparation.connect_directory")
         assert has_message(output, "proof.directory_service")
+        assert has_message(output, "risk.lookup_waits")  # The test does not follow that advice.
         office.sh("n1", f"{protect} --proof switchover")
         office.wait_redundant("files")
         assert has_message(office.sh("n1", "hasys status files").output, "proof.by_move")
         assert read_group(office)["active"] == "n2"
         office["n2"].run("getent passwd kim && ! grep kim /etc/passwd")
+        office.sh("n1", "id root; id root")
         office["n1"].run("systemctl disable nslcd")
         office.wait_success("n2", "hasys doctor diff files | grep lookup:users")
         assert not read_group(office)["redundant"]
@@ -99,6 +104,15 @@ def test_plan_warns_of_late_saving(images, service: Service, sign: str) -> None:
         assert has_message(office.sh("n1", f"hasys protect {service.name} --address {VIP} --dry-run").output, sign)
 
 
+def test_ordinary_servers_get_no_warning_of_late_saving(images) -> None:
+    with open_office(images, ORDINARY_SERVERS) as office:
+        units = "nginx apache2 php8.2-fpm mariadb postgresql@15-main"
+        office["n1"].run(f"systemctl restart {units}")  # The journal now has a stop of each.
+        for names in (units, "nginx", "apache2"):
+            output = office.sh("n1", f"hasys protect {names} --group web --address {VIP} --dry-run --force").output
+            assert not has_message(output, "risk.saves_late")
+
+
 def test_only_a_client_proves_a_broker(images) -> None:
     with open_office(images, BROKER) as office:
         output = office.sh("n1", f"hasys protect mosquitto --address {VIP} --yes --proof drill").output
@@ -109,7 +123,8 @@ def test_only_a_client_proves_a_broker(images) -> None:
 
         add = "hasys protect --group mosquitto --yes --proof drill --client"
         assert has_message(office.sh("n1", f"{add} true", check=False).output, "proof.client_proves_nothing")
-        office.sh("n1", f"{add} 'mosquitto_pub -h $HASYS_ADDRESS -q 1 -t probe -m 1'", check=False)
+        office["n1"].run("echo 1 >/etc/probe.txt")
+        office.sh("n1", f"{add} 'mosquitto_pub -h $HASYS_ADDRESS -q 1 -t probe -f /etc/probe.txt'", check=False)
         office.sh("n1", "hasys doctor diff mosquitto --fix --yes; hasys protect --group mosquitto --yes --proof drill")
         assert has_message(office.sh("n1", "hasys status mosquitto").output, "proof.by_drill")
         assert [proof["proven"] for proof in read_group(office)["proofs"]] == [True]
