@@ -83,9 +83,8 @@ def test_user_of_a_directory_logs_in_to_samba_after_a_move(images) -> None:
         assert has_message(office.sh("n1", "hasys status files").output, "proof.by_move")
         assert read_group(office)["active"] == "n2"
         office["n2"].run("getent passwd kim && ! grep kim /etc/passwd")
-        office.sh("n1", "id root; id root")
         office["n1"].run("systemctl disable nslcd")
-        office.wait_success("n2", "hasys doctor diff files | grep lookup:users")
+        office.wait_success("n1", "hasys status files | grep lookup:users")
         assert not read_group(office)["redundant"]
 
 
