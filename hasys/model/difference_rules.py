@@ -27,7 +27,7 @@ SOFTWARE_KEY = "software:"
 """The prefix of the keys for programs that no package provides."""
 USER_LOOKUP, LOOKUP_SEPARATOR = "lookup:users", "; "
 """The key for the way in which users are looked up, and the separator of the settings in its value."""
-DIRECTORY_SERVER = re.compile(r"(slapd|dirsrv@.+|samba-ad-dc|samba)\.service")
+DIRECTORY_SERVER = re.compile(r"(slapd|dirsrv@.+)\.service")
 """The units of LDAP servers."""
 VALIDITY = ("not_before", "not_after")
 """The attributes with the dates of a certificate, in seconds since 1970."""

@@ -99,6 +99,7 @@ def test_local_directory_server_outside_the_group_is_needed_on_each_node(nodes: 
     assert difference.is_breaking
     assert has_message(difference.message, "difference.local_directory", unit="slapd.service")
     second.write("/etc/rc3.d/S01slapd", "")
+    first.write("/etc/rc3.d/S01samba-ad-dc", "")  # Debian enables it on every Samba server.
     assert compare(first, second) is None
 
 
