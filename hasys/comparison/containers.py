@@ -33,11 +33,13 @@ def describe_defects(report: ProjectReport, covered: Collection[str], node: str)
     }
 
 
-def read_image_id(name: str) -> str | None:
-    """Return the start of an image's ID, or None if Docker cannot provide the image."""
+def describe_image(name: str) -> dict[str, str]:
+    """Return the attributes of an image, or none if Docker cannot provide it."""
     with suppress(OSError):
-        return docker.image_id(name, _TIMEOUT_SECONDS).removeprefix("sha256:")[:12] or None
-    return None
+        if image := docker.find_image(name, _TIMEOUT_SECONDS):
+            # An older leader ignores 'portable' here, whereas it would take a new attribute for a difference.
+            return {"value": image["Id"].removeprefix("sha256:")[:12], "portable": docker.digest_content(image)[:32]}
+    return {}
 
 
 def read_docker_setting(name: str) -> str | None:

@@ -122,7 +122,7 @@ class Examiner:
             "sysctl": lambda name: _fact(value=system_settings.read_sysctl(machine, name)),
             "system": self._examine_system,
             "locale": lambda name: _fact(value="installed" if name in system_settings.list_locales(machine) else None),
-            "image": lambda name: _fact(value=containers.read_image_id(name)),
+            "image": lambda name: Fact(containers.describe_image(name)),
             "docker": lambda name: _fact(value=containers.read_docker_setting(name)),
             **dict.fromkeys(("layer", "compose"), lambda _: Fact()),  # Only the Active reports these.
             "host": lambda name: _fact(value=system_settings.read_hosts(machine).get(name)),

@@ -76,6 +76,8 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
     if key.startswith(SOFTWARE_KEY):
         is_equal = all(first.get(name) == second.get(name) for name in ("value", "version"))
         return is_equal and not _compare_code(first, second)
+    if key.startswith("image:") and "portable" in first and first["portable"] == second.get("portable"):
+        return True  # The ID of an image depends on how Docker stores it.
     if key == "system:memory":
         low, high = sorted(_as_number(attributes.get("value", "")) or 0.0 for attributes in (first, second))
         return low >= high * _MEMORY_TOLERANCE

@@ -46,7 +46,10 @@ class Project:
     volumes: Mapping[str, str] = field(default_factory=dict)
     """The directory of each volume that Docker keeps in its own data directory."""
     images: Mapping[str, str] = field(default_factory=dict)
-    """The ID of each image that is named by a digest, because ``docker load`` does not restore digests."""
+    """The ID of each image that is named by a digest, because ``docker load`` does not restore digests.
+
+    It is the ID on the node that recorded it. Another node finds its copy with ``docker.local_name``.
+    """
     profiles: tuple[str, ...] = ()
     skipped: tuple[str, ...] = ()
     """The places in the writable layers whose files are not needed, as ``SERVICE:PATH``."""
@@ -148,7 +151,7 @@ def render_override(project: Project, config: Config) -> str:
         if "restart_policy" in (service.get("deploy") or {}):
             settings["deploy"] = {"restart_policy": {"condition": "none", "max_attempts": 0}}
         if service.get("image") in project.images:
-            settings["image"] = project.images[service["image"]]
+            settings["image"] = docker.local_name(project.images[service["image"]])
         defined = set(map(_target_with_source, service.get("volumes") or ()))
         for path, volume in project.anonymous_volumes.get(name, {}).items():
             if path not in defined and project.services.get(name, 1) == 1:

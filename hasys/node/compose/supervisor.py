@@ -229,7 +229,7 @@ class Supervisor:
 
 def list_images(project: Project, containers: Sequence[Container]) -> tuple[str, ...]:
     """Return the names under which another node needs the images of the containers."""
-    names = {container.details["Config"]["Image"] for container in containers}
+    names = {docker.without_alias(container.details["Config"]["Image"]) for container in containers}
     return tuple(sorted({project.images.get(name) or _with_tag(name) for name in names}))
 
 

@@ -10,10 +10,12 @@ from typing import Any
 import pytest
 import yaml
 
+from hasys.comparison.containers import describe_image
 from hasys.features.protect.steps.preparation import images
 from hasys.linux import cgroup, cgroup_migration
 from hasys.model import cgroup_path_validation
 from hasys.model.compose import fenced_cgroups_of, slice_of
+from hasys.model.difference_rules import are_equivalent
 from hasys.model.errors import Refused
 from hasys.node.compose import layers, lifecycle, supervisor
 from hasys.node.compose import project as projects
@@ -24,6 +26,14 @@ from tests.support.messages import pattern
 
 CONFIG = {"services": {"web": {"restart": "always", "ports": ["80:80"]}}}
 VOLUME = "a" * 64
+CLASSIC_IMAGE: dict[str, Any] = {
+    "Id": f"sha256:{'1' * 64}",
+    "Architecture": "amd64",
+    "RootFS": {"Layers": ["sha256:layer"]},
+    "Config": {"Cmd": ["serve"], "Volumes": {"/db": {}}, "Env": None, "User": "", "Hostname": "builder"},
+}
+CONTAINERD_IMAGE = CLASSIC_IMAGE | {"Id": f"sha256:{'2' * 64}", "Config": {"Cmd": ["serve"], "Volumes": {"/db": {}}}}
+"""The same image, as a recent Docker with the containerd store describes it."""
 
 
 class FakeDocker:
@@ -32,6 +42,7 @@ class FakeDocker:
     def __init__(self, layer: Path) -> None:
         self.changes: list[str] = []
         self.events = ""
+        self.images: dict[str, dict[str, Any]] = {}
         self.container: dict[str, Any] = {
             "Id": "1",
             "Image": "sha256:1",
@@ -44,8 +55,14 @@ class FakeDocker:
 
     def run(self, *arguments: str, **_: object) -> commands.Result:
         replies = {"ps": "1", "container": json.dumps([self.container]), "events": self.events}
+        replies["image"] = json.dumps([self.images[name] for name in arguments[3:] if name in self.images])
         if arguments[0] not in replies:
             self.changes.append(arguments[0])
+        if arguments[0] == "load":
+            self.images[CONTAINERD_IMAGE["Id"]] = CONTAINERD_IMAGE
+            replies["load"] = f"Loaded image ID: {CONTAINERD_IMAGE['Id']}\n"
+        elif arguments[0] == "tag" and arguments[1] in self.images:
+            self.images[arguments[2]] = self.images[arguments[1]]
         return commands.Result(arguments, 0, replies.get(arguments[0], "").encode())
 
 
@@ -123,12 +140,61 @@ def test_broken_helper_does_not_fail_the_project(
 def test_image_with_the_same_tag_is_copied_and_the_old_one_kept(
     daemon: FakeDocker, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(docker, "image_id", {"same": "1", "moved": "2", "new": ""}.get)
+    daemon.images = {"same": {"Id": "1"}, "moved": {"Id": "2"}}
     monkeypatch.setattr(images, "systemctl", lambda *_: None)
-    assert images.list_missing({"same": "1", "moved": "3", "new": "4"}) == ("moved", "new")
+    assert images.list_missing({"same": "1", "moved": "3", "new": "4"}, {}) == ("moved", "new")
     (tmp_path / "archive").touch()
     images.load("moved", tmp_path / "archive")
     assert daemon.changes == ["tag", "load"]
+
+
+@pytest.mark.parametrize(
+    ("change", "is_same"),
+    [
+        ({}, True),
+        ({"RootFS": {"Layers": ["sha256:other"]}}, False),
+        ({"Config": {"Cmd": ["serve"], "Volumes": {"/other": {}}}}, False),
+        ({"Config": {"Cmd": ["serve"], "Volumes": {"/db": {}}, "Env": ["A=1"]}}, False),
+        ({"Architecture": "arm64"}, False),
+    ],
+)
+def test_image_is_compared_by_its_content(daemon: FakeDocker, change: dict[str, Any], is_same: bool) -> None:
+    daemon.images = {"wiki": CLASSIC_IMAGE}
+    wanted, active = images.identify(["wiki"]), describe_image("wiki")
+    daemon.images = {"wiki": CONTAINERD_IMAGE | change}
+    assert are_equivalent("image:wiki", active, describe_image("wiki")) == is_same
+    assert images.list_missing(*wanted) == (() if is_same else ("wiki",))
+
+
+def test_node_that_reports_only_the_id_of_an_image_is_compared_by_it(daemon: FakeDocker) -> None:
+    daemon.images = {"wiki": CLASSIC_IMAGE}
+    assert are_equivalent("image:wiki", describe_image("wiki"), {"value": "1" * 12})
+    assert not are_equivalent("image:wiki", {"value": "2" * 12}, describe_image("wiki"))
+    assert not are_equivalent("image:wiki", {"value": "2" * 12}, {"value": "1" * 12})
+
+
+def test_pinned_image_starts_on_a_node_that_gives_it_another_id(
+    project: Project, daemon: FakeDocker, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    recorded = CLASSIC_IMAGE["Id"]
+    project = replace(project, images={"wiki@sha256:3": recorded})
+
+    def image_in_override() -> str:
+        text = projects.render_override(project, {"services": {"web": {"image": "wiki@sha256:3"}}})
+        return str(yaml.safe_load(text)["services"]["web"]["image"])
+
+    daemon.images = {recorded: CLASSIC_IMAGE}
+    wanted = images.identify([recorded])
+    assert image_in_override() == recorded
+
+    daemon.images = {}
+    monkeypatch.setattr(images, "systemctl", lambda *_: None)
+    (tmp_path / "archive").touch()
+    images.load(recorded, tmp_path / "archive")
+    assert images.list_missing(*wanted) == ()
+    assert daemon.images[image_in_override()] == CONTAINERD_IMAGE
+    daemon.container["Config"]["Image"] = image_in_override()
+    assert supervisor.list_images(project, [Container(daemon.container)]) == (recorded,)
 
 
 def test_stopped_container_stays_stopped(project: Project, daemon: FakeDocker) -> None:

@@ -148,6 +148,8 @@ class Blueprint:
     """The nodes that run a group."""
     images: Mapping[str, str] = field(default_factory=dict)
     """The ID of each Docker image."""
+    image_contents: Mapping[str, str] = field(default_factory=dict)
+    """The digest of each image's content, because a copy of it may get another ID."""
     copies: str = ""
     """The directory below which the source has the entries' content, if they are not its own files."""
 

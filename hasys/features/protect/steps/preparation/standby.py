@@ -123,7 +123,7 @@ class Gap:
         restarted, blockers = self.find_blockers()
         steps = [*self.accounts.describe(), *self.containers.describe(), *self._describe_packages()]
         steps += (*self.files.describe(), *self.settings.actions)
-        missing_images = images.list_missing(blueprint.images)
+        missing_images = images.list_missing(blueprint.images, blueprint.image_contents)
         steps += images.describe(missing_images)
         if restarted:
             steps.append(msg("preparation.restart", "restart {names} for the new IDs", names=list_names(restarted)))

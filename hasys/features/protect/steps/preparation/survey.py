@@ -115,6 +115,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
     edited = (path for path in cron_files if not examiner.packages.matches_package(path))
     needs = replace(needs, skipped=(*needs.skipped, *edited))  # The edit may have turned the job off.
     described = _describe_accounts(files, needs, names, (differing if own else names)["password"])
+    image_ids, image_contents = images.identify({*needs.images, *names["image"]})
     return Blueprint(
         needs,
         software,
@@ -129,7 +130,8 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
         alternatives=files.alternatives,
         settings={key: dict(found.facts[key].attributes) for key in keys if machine_settings.is_setting(key)},
         databases=databases,
-        images=images.read_ids({*needs.images, *names["image"]}),
+        images=image_ids,
+        image_contents=image_contents,
         managed_paths=managed,
         managed_units=tuple(obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")),
         busy_nodes=tuple({obj.group.status.assignment.node for obj in objects}),
