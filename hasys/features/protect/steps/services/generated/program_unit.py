@@ -20,7 +20,8 @@ from hasys.features.protect.steps.services.generated.unit_files import (
     environment_file,
     quote_argument,
 )
-from hasys.linux import procfs
+from hasys.features.protect.steps.services.path_selection import is_within
+from hasys.linux import procfs, selinux
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings
@@ -38,6 +39,8 @@ _LIMITS = {
     "core file size": "CORE", "address space": "AS", "data size": "DATA", "file size": "FSIZE", "cpu time": "CPU",
     "msgqueue size": "MSGQUEUE", "realtime priority": "RTPRIO",
 }  # fmt: skip
+_THROUGH_SHELL = ("/bin/sh", "-c", 'exec "$0" "$@"')
+"""The start of a command whose program replaces a shell, with the same process ID and arguments."""
 
 
 def derive(unit: str, program: Program, starts: Sequence[Expansion]) -> GeneratedUnit:
@@ -101,7 +104,10 @@ def read_command(unit: str, text: str) -> tuple[tuple[str, ...], str]:
     hidden = re.findall(r'^(ARGUMENT_\d+)="(.*)"$', os.fsdecode(read_or_empty(environment_file(unit))), re.MULTILINE)
     values = {f"${{{name}}}": re.sub(r"\\(.)", r"\1", value) for name, value in hidden}
     words = shlex.split(settings["ExecStart"].rstrip("\\"))
-    return tuple(values.get(word, word.replace("$$", "$")) for word in words), settings.get("WorkingDirectory", "/")
+    argv = tuple(values.get(word, word.replace("$$", "$")) for word in words)
+    if argv[:2] == ("/bin/sh", "-c"):  # A shell is never the program itself.
+        argv = argv[len(_THROUGH_SHELL) :]
+    return argv, settings.get("WorkingDirectory", "/")
 
 
 def indent(text: str) -> str:
@@ -168,14 +174,31 @@ def _is_plain_directory(path: str) -> bool:
     return path.isprintable() and "\\" not in path and path == path.strip()
 
 
+def _needs_shell(command: str) -> bool:
+    """Return whether SELinux may keep systemd from executing a program, which a shell that it starts can execute.
+
+    Red Hat's policy lets systemd start shells, the programs of confined services, and files of the types bin_t and
+    usr_t (init.te and corecommands.if). Elsewhere than in the system's directories, the present label proves nothing:
+    systemd must also read each link, and a replicated file gets the label of its directory.
+    """
+    if not (command and selinux.mode()):
+        return False
+    file = os.path.realpath(command)
+    file_type = selinux.type_of(selinux.label_of(file))
+    is_in_system = all(is_within(path, ("/bin", "/sbin", "/usr", "/opt")) for path in (command, file))
+    return not (is_in_system and (file_type in ("bin_t", "usr_t") or file_type.endswith("_exec_t")))
+
+
 def _render(unit: str, program: Program, words: Sequence[str], optional: str = "") -> str:
     directory = program.directory.replace("%", "%%") if _is_plain_directory(program.directory) else "/"
+    shell = _THROUGH_SHELL if _needs_shell(program.find_command()) else ()
     settings = (
         f"Type={'forking' if program.has_detached else 'simple'}",
         *_account_settings(program),
         f"WorkingDirectory={directory}",
         f"EnvironmentFile={optional}{environment_file(unit)}",
-        f"ExecStart={' '.join(words)}",
+        f"ExecStart={' '.join((*map(quote_argument, shell), *words))}",
+        *([f"SyslogIdentifier={unit.removesuffix('.service')}"] if shell else []),
         *(("Restart=always", f"RestartSec={pause}") if (pause := find_pause(program)) else ()),
         f"UMask={program.status.get('Umask', '0022')}",
         *([f"Nice={nice}"] if (nice := os.getpriority(os.PRIO_PROCESS, program.pid)) else []),

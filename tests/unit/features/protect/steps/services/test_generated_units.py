@@ -26,6 +26,7 @@ from hasys.features.protect.steps.services.generated.running_programs import Pro
 from hasys.features.protect.steps.services.generated.start_lines import StartLine
 from hasys.model.errors import Refused
 from hasys.model.unit_status import UnitStatus
+from tests.support.fake_selinux import FakeSelinux, label
 from tests.support.messages import pattern
 
 
@@ -99,6 +100,29 @@ def program(tmp_path: Path) -> Iterator[Program]:
         child.stdout.readline()
         yield replace(read_program(child.pid), cgroup="session-1.scope")
         child.kill()
+
+
+@pytest.mark.parametrize(
+    ("is_link_in_home", "file_type", "needs_shell"),
+    [(False, "bin_t", False), (False, "httpd_exec_t", False), (False, "user_home_t", True), (True, "bin_t", True)],
+)
+def test_shell_starts_a_program_that_selinux_denies_to_systemd(
+    program: Program,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    is_link_in_home: bool,
+    file_type: str,
+    needs_shell: bool,
+) -> None:
+    (tmp_path / "printf").symlink_to("/usr/bin/printf")
+    argv = (str(tmp_path / "printf") if is_link_in_home else "/usr/bin/printf", "<%s>", "a  $B", "")
+    program = replace(program, argv=argv, executable=os.path.realpath(argv[0]))
+    FakeSelinux(monkeypatch, tmp_path).labels[os.stat(argv[0]).st_ino] = label(file_type)
+    text = program_unit.derive("erp.service", program, ()).text
+    words = shlex.split(text.partition("ExecStart=")[2].splitlines()[0].replace("$$", "$").replace("%%", "%"))
+    assert (words[0] == "/bin/sh") == needs_shell
+    assert subprocess.check_output(words) == b"<a  $B><>"
+    assert program_unit.read_command("erp.service", text)[0] == argv
 
 
 def test_unit_keeps_the_command_but_not_its_secrets(program: Program, tmp_path: Path) -> None:
