@@ -10,13 +10,16 @@ from pathlib import Path
 
 import pytest
 
+from hasys.features.protect.steps.services.generated import project_unit
 from hasys.features.protect.steps.services.generated.project_files import (
     MAX_DOCUMENT_BYTES,
     check_owners,
     check_write_access,
     list_inputs,
 )
+from hasys.node.compose.containers import LABEL_PREFIX, Container
 from hasys.node.compose.project import Project
+from hasys.util import commands, docker
 from tests.support.messages import has_message
 from tests.support.surveyed_files import write
 
@@ -138,3 +141,15 @@ def test_access_control_list_counts(project: Project, uid: int, mask: int, count
 
 def test_container_that_can_write_an_included_file_is_reported(project: Project, tmp_path: Path) -> None:
     assert has_message(next(check_write_access(project, {f"{tmp_path}/mail": True})), "compose.writable_project")
+
+
+def test_file_in_the_home_of_the_owner_is_copied(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Compose expands ~ to the home of whoever runs it, and only the owner's home gives the running containers."""
+    labels = {"project": "shop", "project.working_dir": project.directory, "project.config_files": project.files[0]}
+    config = {"Image": "shop", "Labels": {LABEL_PREFIX + name: value for name, value in labels.items()}}
+    container = Container({"Config": config, "State": {"Running": True}, "Mounts": []})
+    monkeypatch.setattr(pwd, "getpwuid", lambda uid: pwd.struct_passwd(("kim", "x", uid, uid, "", project.home, "")))
+    monkeypatch.setattr(docker, "run", lambda *argv, **_: commands.Result(argv, 0, b""))
+    monkeypatch.setattr(Project, "compose", lambda _, *argv: commands.Result(argv, 0, b""))
+    monkeypatch.setattr(Project, "find_outdated", lambda own, items, **_: [] if own.home == project.home else items)
+    assert f"{project.home}/worker.env" in project_unit.list_paths([container])

@@ -55,18 +55,18 @@ def derive(
             msg("compose.refused", "project {name} cannot be protected: {reason}", name=project.name, reason=reason)
         )
     project, changed = _choose_home(projects.with_containers(project, containers, running), running)
-    config, volumes = project.read_config(), list_volumes(containers)
+    config, volumes, paths = project.read_config(), list_volumes(containers), _list_paths(project, containers)
     layer_findings = _check_layers(running, skipped)
     obstacles = (
         *_check_changes(project, changed),
         *_check_containers(project, config, running),
-        *_check_paths(containers, list_paths(containers), skipped),
+        *_check_paths(containers, paths, skipped),
         *check_owners(project),
         *layer_findings.obstacles,
     )
     warnings = (
         *layer_findings.warnings,
-        *check_write_access(project, list_paths(containers)),
+        *check_write_access(project, paths),
         *(
             msg(
                 "compose.foreign_volume",
@@ -117,7 +117,14 @@ def describe_origin(starts: Sequence[Expansion], units: Sequence[UnitStatus]) ->
 
 def list_paths(containers: Sequence[Container]) -> dict[str, bool]:
     """Return the directories and files to replicate, and for each whether a container can write there."""
-    project = _read_labels([container for container in containers if container.is_running][-1])
+    running = [container for container in containers if container.is_running]
+    project = _read_labels(running[-1])
+    if list_inputs(project) != list_inputs(replace(project, home="/~")):  # Finding the meaning of ~ runs Compose.
+        project, _ = _choose_home(projects.with_containers(_describe(running), containers, running), running)
+    return _list_paths(project, containers)
+
+
+def _list_paths(project: Project, containers: Sequence[Container]) -> dict[str, bool]:
     mounted = find_mounted_paths(containers, list_volumes(containers))
     inputs = [project.directory, *filter(os.path.isfile, list_inputs(project))]
     paths = {os.path.realpath(path): False for path in inputs if path.startswith("/")} | mounted
