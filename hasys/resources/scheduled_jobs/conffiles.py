@@ -3,6 +3,9 @@
 unattended-upgrades holds a package back if one of its conffiles has changed both here and in the package. It reads the
 original path even if that is diverted. A conffile therefore only gets a mode with which its scheduler ignores it, and
 which dpkg keeps in an upgrade. A *stand-in* beside it gets the gate, and a change to either reaches the other.
+
+Since version 3.22, logrotate exits with status 1 after it has ignored a file for its mode. A file of rules therefore
+keeps its mode too, and a line in /etc/logrotate.conf makes logrotate skip its name.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ from __future__ import annotations
 import fnmatch
 import hashlib
 import os
+import re
 import stat
 from collections.abc import Callable
 from contextlib import suppress
@@ -21,15 +25,20 @@ from hasys.comparison.packages import DpkgDatabase, open_database
 from hasys.config.state import records
 from hasys.model import scheduled_jobs as names
 from hasys.model.crontab import CronLine, Crontab
+from hasys.resources.scheduled_jobs.templates import with_taboos
 from hasys.util.files import read_regular, replace_file, sync_directory
+
+_LOGROTATE_CONFIG = "/etc/logrotate.conf"
 
 
 def needs_stand_in(machine: Machine, name: str) -> bool:
-    """Return whether a file is a conffile that a mode can disable. rpm never holds an upgrade back."""
+    """Return whether a file is a conffile that can be disabled without an edit. rpm never holds an upgrade back."""
     path = Path(machine.root + name)
     if not names.is_job_file(name) or path.is_symlink() or not path.is_file():
         return False
     if (path.stat().st_uid, path.stat().st_gid) != (os.geteuid(), os.getegid()):  # Its group must not gain access.
+        return False
+    if _is_rotation(name) and not re.fullmatch(r"[\w.+-]+", path.name, re.ASCII):  # It must be a literal pattern.
         return False
     packages = open_database(machine)
     is_conffile = isinstance(packages, DpkgDatabase) and bool(packages.owner_of(name))
@@ -51,20 +60,38 @@ class Conffiles:
         self._write_record(name, mode, text)
         path.chmod(_disable(name, mode))
         try:
+            self._update_taboos()
             replace_file(stand_in, os.fsencode(text), mode)
         except OSError:
             self._synchronize(name)
+            self._update_taboos()
             raise
 
     def synchronize(self, *, forget_missing: bool = False) -> None:
         """Pass on edits and upgrades, and remove the stand-ins that have lost their gate."""
-        directory = self._path(names.CONFFILE_DIR)
-        for record in fnmatch.filter(records.list_names(directory), "*:*"):
-            self._synchronize(name := f"/etc/{record.replace(':', '/')}")
+        for name in self._list_recorded():
+            self._synchronize(name)
             if forget_missing and not os.path.lexists(self._path(name)):
-                records.remove(directory / record)
+                records.remove(self._record(name))
+        self._update_taboos()
         with suppress(OSError):
-            directory.rmdir()
+            self._path(names.CONFFILE_DIR).rmdir()
+
+    def _list_recorded(self) -> list[str]:
+        found = fnmatch.filter(records.list_names(self._path(names.CONFFILE_DIR)), "*:*")
+        return [f"/etc/{record.replace(':', '/')}" for record in found]
+
+    def _update_taboos(self) -> None:
+        """Make the machine's logrotate skip exactly the files of rules that have a record."""
+        files = [os.path.basename(name) for name in self._list_recorded() if _is_rotation(name)]
+        # This also makes the agent call again when logrotate is installed, or when the file loses its lines.
+        self._machine.read_text(_LOGROTATE_CONFIG)
+        location = self._machine.locate(_LOGROTATE_CONFIG)
+        if location.is_off_limits:
+            return
+        path = self._path(location.path).resolve()  # The location may be from before the latest change.
+        if path.is_file() and (text := with_taboos(old := _read(path), files)) != old:
+            _replace(path, text)
 
     def _read_record(self, name: str) -> tuple[int, str] | None:
         return records.read_or_refuse(self._record(name), _parse_record)
@@ -93,10 +120,15 @@ class Conffiles:
             if not self._path(copy).is_symlink():
                 self._exchange(name, copy, mode, digest)
             present = stat.S_IMODE(path.stat().st_mode)
+            if _is_rotation(name) and present == mode | stat.S_IWGRP:  # Earlier versions disabled it with this mode.
+                self._update_taboos()
+                path.chmod(present := mode)
             if present != _disable(name, present):  # The administrator's mode stays, so the file itself gets the gate.
                 stand_in.chmod(present)
             elif _has_gate(name, text):
                 return
+            elif _is_rotation(name):
+                stand_in.chmod(present)
             stand_in.replace(path)
         sync_directory(path.parent)
         records.remove(self._record(name))
@@ -132,8 +164,14 @@ def _parse_record(content: bytes) -> tuple[int, str]:
 
 
 def _disable(name: str, mode: int) -> int:
-    """run-parts skips a file that is not executable. cron and logrotate skip one that its group can write."""
+    """run-parts skips a file that is not executable, and cron one that its group can write. logrotate has a taboo."""
+    if _is_rotation(name):
+        return mode
     return mode & ~0o111 if names.is_file_in(name, *names.PERIODIC_DIRS) else mode | 0o020
+
+
+def _is_rotation(name: str) -> bool:
+    return names.is_file_in(name, names.LOGROTATE_DIR)
 
 
 def _has_gate(name: str, text: str) -> bool:
@@ -159,7 +197,8 @@ def _read(path: Path) -> str:
 
 
 def _replace(path: Path, text: str) -> None:
-    replace_file(path, os.fsencode(text), stat.S_IMODE(path.stat().st_mode))
+    info = path.stat()
+    replace_file(path, os.fsencode(text), stat.S_IMODE(info.st_mode), owner=(info.st_uid, info.st_gid))
 
 
 def _digest(text: str) -> str:

@@ -218,8 +218,13 @@ class JobFiles:
     def _remove_unfinished_writes(self) -> None:
         """Remove the temporary files of a process that was killed. logrotate would read them as rules."""
         directories = (names.CRON_DIR, names.CONFFILE_DIR, *names.MOVED_DIRS, *names.SPOOL_DIRS)
-        patterns = ("/etc/.crontab", f"{UNIT_DIR}/*.d/.{names.DROP_IN_NAME}", f"{UNIT_DIR}/.{names.GENERATED_PREFIX}*")
-        for pattern in (*patterns, *(f"{directory}/.*" for directory in directories)):
+        patterns = (f"{UNIT_DIR}/*.d/.{names.DROP_IN_NAME}", f"{UNIT_DIR}/.{names.GENERATED_PREFIX}*")
+        for pattern in (
+            "/etc/.crontab",
+            "/etc/.logrotate.conf",
+            *patterns,
+            *(f"{directory}/.*" for directory in directories),
+        ):
             for file in self.path("/").glob(f"{pattern[1:]}.hasys-new"):
                 file.unlink(missing_ok=True)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Iterable
 
 from hasys.comparison.units import Unit
 from hasys.model import scheduled_jobs as names
@@ -60,6 +61,10 @@ for record in "$records"/*:*; do
     elif [ -e "$file" ]; then
         chmod "$(cut -d ' ' -f 1 "$record")" "$file"
     fi
+    line="taboopat + ${file##*/} #gated-by-hasys"
+    if [ "${file%/*}" = /etc/logrotate.d ] && grep -qsxF "$line" /etc/logrotate.conf; then
+        sed -i --follow-symlinks "/^$line\$/d" /etc/logrotate.conf
+    fi
     rm -f "$records/.${record##*/}.copy" "$record"
 done
 drop_ins=$(grep -ls "for the jobs of group $group\. " $units/*.d/zzz-hasys-jobs.conf) || :
@@ -81,6 +86,10 @@ done
 rm -f "$home/gate" "$home/epoch" "$home/logrotate.conf" "$home"/*.timer.boot "$home/restore"
 rmdir "$home"/cron.* "$home/logrotate.d" "$home" "$records" "${home%/*}" 2>/dev/null || :
 """
+_TABOO_MARK = "#gated-by-hasys"
+"""To logrotate, this is a further pattern, which matches no file."""
+_TABOO = re.compile(rf"(?m)^taboopat \+ \S+ {_TABOO_MARK}\r?(?:\n|\Z)")
+_RULES_INCLUDED = re.compile(r"(?m)^[ \t]*include\s+/etc/logrotate\.d")
 ALLOW_MANUAL_START = "# Made by hasys: this node is the Active.\n[Unit]\nRefuseManualStart=no\n"
 
 
@@ -143,9 +152,19 @@ def rotation_state(group: str) -> str:
     return f"/var/lib/logrotate/{names.GENERATED_PREFIX}{group}.status"
 
 
+def with_taboos(machine_config: str, files: Iterable[str]) -> str:
+    """Return the text of /etc/logrotate.conf with which logrotate skips these files in /etc/logrotate.d.
+
+    The lines directly precede the directory's ``include``, because an earlier ``tabooext`` may clear the list.
+    """
+    text = _TABOO.sub("", machine_config)
+    position = match.start() if (match := _RULES_INCLUDED.search(text)) else 0
+    return text[:position] + "".join(f"taboopat + {name} {_TABOO_MARK}\n" for name in sorted(files)) + text[position:]
+
+
 def rotation_config(group: str, machine_config: str) -> str:
     """Return a configuration with the defaults that applied to the rules in /etc/logrotate.d."""
-    defaults = re.split(r"(?m)^[ \t]*include\s+/etc/logrotate\.d", machine_config)[0]
+    defaults = _RULES_INCLUDED.split(with_taboos(machine_config, ()))[0]
     defaults = re.sub(r"(?ms)^[ \t]*[\"'/].*?^[ \t]*\}|(^[ \t]*[\"'/].*)", r"\1", defaults)
     defaults = re.sub(r"(?m)^[ \t]*(?:#|include\s).*\n", "", defaults)
     return f"{header(group)}{defaults}\ninclude {names.moved_path(group, names.LOGROTATE_DIR)}\n"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -14,6 +15,7 @@ import pytest
 
 from hasys.model.errors import HasysError
 from hasys.model.preparation import CRON_PLACEHOLDER
+from hasys.resources.scheduled_jobs import conffiles
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
 from tests.support.job_server import GATE, Server, add_each_kind
 
@@ -22,8 +24,13 @@ PACKAGED = {
     "/etc/cron.daily/poller": "#!/bin/sh\necho v1\n",
     "/etc/logrotate.d/poller": "/var/www/v1.log {\n}\n",
 }
+LOGROTATE_CONFIG = "rotate 4\ntabooext .bak\ninclude /etc/logrotate.d\n"
+TABOO = "taboopat + poller #gated-by-hasys\n"
+LOGROTATE = shlex.split(os.environ.get("LOGROTATE", "logrotate"))
+"""The variable selects another version of the program."""
 pytestmark = pytest.mark.lab
 needs_dpkg = pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
+needs_logrotate = pytest.mark.skipif(not shutil.which(LOGROTATE[0]), reason="needs logrotate")
 
 
 def dpkg(server: Server, *arguments: str) -> str:
@@ -67,7 +74,7 @@ def test_upgrade_asks_nothing_and_reaches_the_gated_jobs(active: Server, tmp_pat
         assert dpkg(server, "--verify", "poller") == ""
         server.files.maintain(PACKAGED)
         install(server, 2)
-        assert [Path(f"{server.root}{name}").stat().st_mode & 0o777 for name in PACKAGED] == [0o664, 0o644, 0o664]
+        assert [Path(f"{server.root}{name}").stat().st_mode & 0o777 for name in PACKAGED] == [0o664, 0o644, 0o644]
         assert server.files.machine.has_changed()
         server.files.maintain(PACKAGED)
         assert ["v2" in definition.text for definition in export_definitions(server.files)[1:]] == [True] * 3
@@ -128,6 +135,52 @@ def test_mode_that_the_administrator_sets_stays(active: Server) -> None:
     assert not conffile.with_name("hasys-gated-poller").exists()
 
 
+def is_rotated(server: Server, config: str = "/etc/logrotate.conf") -> bool:
+    """Return whether logrotate applies the package's rule. It must succeed without a complaint."""
+    copy = server.root / "logrotate.conf"
+    copy.write_text("missingok\n" + server.files.read(config).replace("include /", f"include {server.root}/"))
+    copy.chmod(0o644)
+    command = [*LOGROTATE, "--debug", f"--state={server.root}/rotated", copy]
+    output = subprocess.check_output(command, stderr=subprocess.STDOUT, text=True)
+    assert "error:" not in output.replace("error: error opening state file", "")
+    return "rotating pattern: /var/www/v1.log" in output
+
+
+@needs_dpkg
+@needs_logrotate
+@pytest.mark.parametrize("has_former_gate", [False, True])
+def test_only_the_group_applies_a_packaged_rule(active: Server, has_former_gate: bool) -> None:
+    rule = active.root / "etc/logrotate.d/poller"
+    rule.chmod(0o664 if has_former_gate else 0o644)
+    for _ in range(2):  # logrotate is installed later, and then a new version replaces its configuration.
+        active.write("/etc/logrotate.conf", LOGROTATE_CONFIG)
+        assert active.files.machine.has_changed()
+        active.files.maintain(PACKAGED)
+        assert not is_rotated(active)
+        assert is_rotated(active, "/etc/hasys-jobs/shop/logrotate.conf")
+        assert (rule.stat().st_mode & 0o777, dpkg(active, "--verify", "poller")) == (0o644, "")
+        active.files.maintain(PACKAGED)
+    rule.chmod(0o640)
+    active.files.release(None, is_holder=True)
+    assert is_rotated(active)
+    assert (active.files.read("/etc/logrotate.conf"), rule.stat().st_mode & 0o777) == (LOGROTATE_CONFIG, 0o640)
+
+
+@needs_dpkg
+def test_rule_keeps_its_former_gate_until_the_new_one_is_written(
+    active: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise PermissionError
+
+    (rule := active.root / "etc/logrotate.d/poller").chmod(0o664)
+    active.write("/etc/logrotate.conf", LOGROTATE_CONFIG)
+    monkeypatch.setattr(conffiles, "replace_file", fail)
+    with pytest.raises(PermissionError):
+        active.files.maintain(PACKAGED)
+    assert rule.stat().st_mode & 0o777 == 0o664
+
+
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=512k", "tmpfs", tmp_path], check=False).returncode:
@@ -143,6 +196,7 @@ def check_failure(root: Path, is_release: bool, attempt: Callable[[Callable[[], 
     server.files.path("/etc/cron.d/linked").unlink()
     server.write("/var/spool/cron/root", personal := "@daily mysqldump x\n@daily fstrim\n")
     server.install("poller", PACKAGED)
+    server.write("/etc/logrotate.conf", LOGROTATE_CONFIG)
     before, selection = server.snapshot(), [*server.find().names, *PACKAGED]
     if is_release:
         server.files.take(selection)
@@ -151,6 +205,7 @@ def check_failure(root: Path, is_release: bool, attempt: Callable[[Callable[[], 
     )
     assert server.files.read("/var/spool/cron/root").replace(GATE, "") == personal
     contents = {content.replace(GATE.encode(), b"") for _, content in server.snapshot().values()}
+    contents |= {content.replace(TABOO.encode(), b"") for content in contents}
     assert {content for _, content in before.values()} <= contents
     server.open("shop").release(None, is_holder=True)
     assert server.snapshot() == before

@@ -77,9 +77,12 @@ def find_jobs(
         if job.line and os.path.islink(root + job.source):
             reason = concat(reason, "; ", msg("jobs.link_replaced", "a copy replaces the symbolic link"))
         elif not job.group and needs_stand_in(machine, job.source):
-            reason = concat(
-                reason, "; ", msg("jobs.conffile_disabled", "a copy runs, and a new mode disables this file")
+            change = (
+                msg("jobs.rules_disabled", "a copy runs, and a line in /etc/logrotate.conf disables this file")
+                if job.is_rotation
+                else msg("jobs.conffile_disabled", "a copy runs, and a new mode disables this file")
             )
+            reason = concat(reason, "; ", change)
         is_whole = names.is_job_file(job.source) and job.source not in shared
         chosen.append(_describe(job, job.source if is_whole else job.name, reason))
         programs |= find_usage(machine, packages, job).programs
