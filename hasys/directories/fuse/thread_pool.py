@@ -34,7 +34,10 @@ class ThreadPool:
         """The jobs that wait for a thread."""
 
     def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
-        """Run a slow job in a thread, and pass its result to ``on_done`` in the event loop. The job must not raise."""
+        """Run a slow job in a thread, and pass its result to ``on_done`` in the event loop.
+
+        The job must not raise. If it does, the event loop raises too, because ``on_done`` would be awaited forever.
+        """
         if self._idle:
             self._idle.pop().put((job, on_done))
         elif len(self._threads) < self._max_threads:
@@ -51,7 +54,10 @@ class ThreadPool:
         """Run the jobs of one pool thread until it receives None."""
         while (task := queue.get()) is not None:
             job, on_done = task
-            self._call_soon(partial(self._on_job_done, queue, on_done, job()))
+            try:
+                self._call_soon(partial(self._on_job_done, queue, on_done, job()))
+            except Exception as error:
+                self._call_soon(partial(self._on_job_done, queue, _raise, error))
             del task, job, on_done  # release what they refer to while this thread waits
 
     def _on_job_done(self, queue: _JobQueue, on_done: Callable[[Any], None], result: Any) -> None:
@@ -67,3 +73,7 @@ class ThreadPool:
             queue.put(None)
         for thread in self._threads.values():
             thread.join()
+
+
+def _raise(error: Exception) -> None:
+    raise error

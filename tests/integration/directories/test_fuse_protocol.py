@@ -117,6 +117,15 @@ def test_request_of_a_killed_program_is_not_an_error(kernel: FakeKernel) -> None
     assert not kernel.ended
 
 
+def test_job_that_raises_ends_the_event_loop() -> None:
+    loop = EventLoop(max_threads=1)
+    loop.call_later(60, loop.stop)
+    loop.run_in_thread(lambda: 1 // 0, lambda _: loop.stop())
+    with pytest.raises(ZeroDivisionError):
+        loop.run()
+    loop.close()
+
+
 def test_event_loop_runs_descriptors_timers_and_threads() -> None:
     loop, results = EventLoop(max_threads=1), []
     reader, writer = os.pipe()
