@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import stat
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +18,7 @@ from hasys.util.files import check_private, read_text
 
 TIMEOUT = 5.0
 """The default timeout of a call in seconds, including all retries."""
+_texts_of_pipes: dict[tuple[Path, int], str] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +51,7 @@ def load_context(path: Path | str) -> Context:
     if is_directory := path.is_dir():
         path = path / "client.yaml"
     try:
-        raw = read_yaml(read_text(path, may_be_pipe=not is_directory))  # A script can pass --context <(...).
+        raw = read_yaml(read_text(path) if is_directory else _read_file_or_pipe(path))
     except OSError as e:
         raise ConfigRefused(
             msg(
@@ -95,6 +97,15 @@ def load_context(path: Path | str) -> Context:
         certificate=files["certificate"],
         key=files["key"],
     )
+
+
+def _read_file_or_pipe(path: Path) -> str:
+    """A script can pass ``--context <(...)``. A pipe is empty after one read, but a command may connect repeatedly."""
+    if not stat.S_ISFIFO((info := path.stat()).st_mode):
+        return read_text(path, may_be_pipe=True)
+    if (key := (path, info.st_ino)) not in _texts_of_pipes:
+        _texts_of_pipes[key] = read_text(path, may_be_pipe=True)
+    return _texts_of_pipes[key]
 
 
 def from_node_config(config: NodeConfig) -> Context:
