@@ -128,7 +128,7 @@ def _group_stop_seconds(profile: ServiceProfile) -> int:
 def _lone_service(profile: ServiceProfile, group: str, earlier: Sequence[_Member]) -> Iterator[_Member]:
     yield "SystemdUnit", f"{group}-service", _unit_spec(profile, [name for _, name, _ in earlier])
     if check := _health_check(profile):
-        yield "Monitor", f"{group}-answers", check | _restart_action(f"{group}-service")
+        yield "Monitor", f"{group}-answers", _with_restart(check, f"{group}-service")
 
 
 def _application(
@@ -149,7 +149,7 @@ def _application(
             spec |= {"onStartFailure": "Continue", **_worker_restart(part)}
         yield "SystemdUnit", name, spec
         if check := choose_check(part, has_address=has_address, is_front=part.unit == profile.unit):
-            yield "Monitor", _claim_name(f"{name}-answers", taken), check | _restart_action(name)
+            yield "Monitor", _claim_name(f"{name}-answers", taken), _with_restart(check, name)
 
 
 def _worker_restart(part: UnitProfile) -> dict[str, Any]:
@@ -180,10 +180,12 @@ def _unit_spec(service: ServiceProfile | UnitProfile, after: list[str]) -> dict[
     return spec
 
 
-def _restart_action(resource: str) -> dict[str, Any]:
+def _with_restart(check: dict[str, Any], resource: str) -> dict[str, Any]:
     # The delays leave time for a service that opens its port only after it has loaded its data.
     restart = {"resource": resource, "startTime": "60s"}
-    return {"interval": "10s", "startDelay": "60s", "action": "Restart", "restart": restart}
+    # An overloaded machine delays the check itself by seconds, and a restart would only add to the load.
+    timing = {"timeout": check.get("timeout", "10s"), "interval": "10s", "startDelay": "60s"}
+    return {**check, **timing, "action": "Restart", "restart": restart}
 
 
 def _storage(profile: ServiceProfile, group: str, source: str, both_may_write: bool) -> Iterator[_Member]:

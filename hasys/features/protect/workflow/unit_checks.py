@@ -32,11 +32,11 @@ def choose_check(part: UnitProfile, *, has_address: bool, is_front: bool) -> dic
     """Return the fields of a Monitor that select its check, or none if the state of the unit is all that is known."""
     endpoint, listener = part.local_endpoint, part.main_listener
     if part.check_command:
-        return {"script": {"command": list(part.check_command)}, "timeout": "10s"}
+        return {"script": {"command": list(part.check_command)}}
     if listener is not None and listener.protocol == "tcp" and has_address and (is_front or not endpoint):
         return (ask_database(part.engine, listener.port) or _check_port(listener.port)) | {"atVirtualIP": True}
     if endpoint.startswith("/") and part.engine:
-        return {"script": {"command": ["sh", "-c", _ANSWERS_AT_SOCKET, endpoint]}, "timeout": "10s"}
+        return {"script": {"command": ["sh", "-c", _ANSWERS_AT_SOCKET, endpoint]}}
     if endpoint.startswith("/"):
         return {"script": {"command": ["sh", "-c", _IS_LISTENING, endpoint]}}
     if endpoint:
@@ -50,7 +50,7 @@ def ask_database(engine: str, port: int, host: str = "127.0.0.1") -> dict[str, A
     if engine not in _REQUESTS:
         return {}
     command = ["bash", "-c", _ANSWERS_AT_PORT, host, str(port), _REQUESTS[engine]]
-    return {"script": {"command": command}, "timeout": "10s"}
+    return {"script": {"command": command}}
 
 
 def _check_port(port: int, **fields: str) -> dict[str, Any]:
