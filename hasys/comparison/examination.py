@@ -24,7 +24,7 @@ from hasys.comparison.machine import MAX_TEXT_BYTES, Entry, Location, Machine, i
 from hasys.comparison.packages import PackageDatabase, hash_file
 from hasys.comparison.software.digests import SoftwareDigests
 from hasys.comparison.software.listing import DIST_INFO, find_metadata
-from hasys.comparison.units import read_unit
+from hasys.comparison.units import is_being_generated, read_unit
 from hasys.model.difference_rules import DEFAULT, LOOKUP_SEPARATOR, NO_PASSWORD, UNLIMITED
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
@@ -129,7 +129,7 @@ class Examiner:
         }
 
     def examine(self, key: str, *, is_running: bool) -> Fact | None:
-        """Return the state of a dependency, or None if it is off limits or of a kind from a later version.
+        """Return the state of a dependency, or None if it is off limits, in flux or of a kind from a later version.
 
         ``is_running`` says whether the group has processes on this node, which then own its ports.
         """
@@ -192,7 +192,9 @@ class Examiner:
         setting = system_settings.SYSTEM_SETTINGS.get(name)
         return _fact(value=setting[0](self.machine)) if setting else None
 
-    def _examine_unit(self, name: str) -> Fact:
+    def _examine_unit(self, name: str) -> Fact | None:
+        if is_being_generated(self.machine, name):
+            return None
         unit = read_unit(self.machine, name)
         if not unit.files or unit.is_masked:
             return _fact(type="masked" if unit.is_masked else None)
@@ -210,7 +212,7 @@ class Examiner:
         if not unit_name:
             return _fact(value=system_settings.read_sysctl(self.machine, name))
         unit = read_unit(self.machine, unit_name)
-        if not LIMIT_SETTING.fullmatch(setting):
+        if not LIMIT_SETTING.fullmatch(setting) or is_being_generated(self.machine, unit_name):
             return None
         default = DEFAULT if setting.startswith(("Limit", "Tasks")) else UNLIMITED
         return _fact(value=" ".join(unit.words(setting)) or default)

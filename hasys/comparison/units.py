@@ -13,6 +13,7 @@ SEARCH_PATH = (
     "/run/systemd/generator.late",
 )  # fmt: skip
 """The directories of units, beginning with the one that takes precedence."""
+_GENERATED_DIR, _SYSV_GENERATOR = SEARCH_PATH[-1], "/lib/systemd/system-generators/systemd-sysv-generator"
 _IGNORED = ("Description", "Documentation", "SourcePath")
 _LIST_PREFIXES = (
     "Exec", "Environment", "Condition", "Assert", "Listen", "After", "Before", "Wants", "Requires", "BindsTo", "PartOf",
@@ -39,6 +40,21 @@ class Unit:
 def read_unit(machine: Machine, name: str) -> Unit:
     """Return a unit without the drop-ins of hasys, which differ between the Active and a Standby."""
     return machine.memoize(("unit", name), lambda: _load(machine, name))
+
+
+def is_being_generated(machine: Machine, name: str) -> bool:
+    """Return whether the file of a unit is missing or empty only because systemd is reloading.
+
+    Each reload, such as those of a package upgrade, deletes the units of init scripts and generates them again.
+    """
+    unit, script = read_unit(machine, name), machine.locate(f"/etc/init.d/{name.removesuffix('.service')}")
+    if unit.files and not (unit.is_masked and unit.files[0].startswith(_GENERATED_DIR)):
+        return False
+    if not (script.entry and script.entry.mode & 0o100 and machine.locate(_SYSV_GENERATOR).is_file):
+        return False
+    # A script that is newer than the directory has had no reload yet. The last part of a signature is the ctime.
+    directory, added = machine.signature(_GENERATED_DIR), machine.signature(script.path)
+    return directory is None or added is None or directory[-1] >= added[-1]
 
 
 def _load(machine: Machine, name: str) -> Unit:

@@ -249,3 +249,21 @@ def test_edit_that_the_primary_has_not_shared_does_not_break_a_current_standby(
     n2.write(path, "local all all peer\n")
     message = compare(n1, n2, POSTGRESQL.requirements(database))[f"file:{path}"]
     assert message.startswith("notable") != is_breaking
+
+
+def test_unit_of_an_init_script_is_not_missing_while_systemd_reloads(n1: Node, n2: Node) -> None:
+    needs, unit = Requirements(units=("ldap.service",)), "/run/systemd/generator.late/ldap.service"
+    for node in (n1, n2):
+        node.write("/lib/systemd/system-generators/systemd-sysv-generator", "", 0o755)
+        node.write("/etc/init.d/ldap", "#!/bin/sh\n", 0o755)
+        node.write(unit, "[Service]\nExecStart=/etc/init.d/ldap start\nTasksMax=5\n")
+    shutil.rmtree(n2.root / "run/systemd/generator.late")
+    assert compare(n1, n2, needs) == {}
+    n2.write("/run/systemd/generator.late/other.service", "")
+    assert compare(n1, n2, needs) == {}
+    n2.write(unit, "")
+    assert compare(n1, n2, needs) == {}
+
+    (n2.root / unit[1:]).unlink()
+    (n2.root / "etc/init.d/ldap").unlink()
+    assert compare(n1, n2, needs)["unit:ldap.service"] == "missing on n2"
