@@ -20,6 +20,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.drill_report import format_kept_sandbox
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_message, print_table
+from hasys.cli.output_translation import warn
 from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam
@@ -29,6 +30,7 @@ from hasys.model.drill_options import BACKUP_NAME, MAX_KEEP_SECONDS, MAX_LIMIT_S
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.snapshots import unknown_snapshot
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.progress import Heartbeat
 
 COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "REASON")
 
@@ -102,18 +104,29 @@ def drill(
     if cancel:
         _cancel(groups, node, reason, output)
         return
+    heartbeat = Heartbeat(warn, describe=_describe_wait)
     if is_inspection:
         options = _make_options(limit, from_backup, time, backup, keep)
-        report = run_with_client(lambda cluster: inspect_in_drill(cluster, groups, node, options, reason))
+        report = run_with_client(
+            lambda cluster: heartbeat.during(inspect_in_drill(cluster, groups, node, options, reason))
+        )
     else:
         report = run_with_client(
-            lambda cluster: run_drill(cluster, groups, node, limit, reason, from_backup=from_backup)
+            lambda cluster: heartbeat.during(run_drill(cluster, groups, node, limit, reason, from_backup=from_backup))
         )
     try:
         _print_report(groups, report, output)
     finally:
         if report.HasField("kept_until") and output != "json":
             _print_sandbox_usage(groups[0], report)
+
+
+def _describe_wait(seconds: float) -> str:
+    return msg(
+        "cli_drill.still_running",
+        "the drill has been running for {seconds:.0f} s; it has a low priority, and takes longer on a busy node",
+        seconds=seconds,
+    )
 
 
 def _make_options(

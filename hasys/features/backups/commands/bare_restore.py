@@ -19,6 +19,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.snapshots import format_time
 from hasys.node.config_discovery import find_own_member
+from hasys.workflows.progress import Heartbeat
 
 
 def restore_onto_cluster(
@@ -55,8 +56,11 @@ def _show(plan: Plan, dialog: TerminalDialog) -> None:
 
 @multi_step(on_hangup="finish")
 def _execute(plan: Plan, dialog: TerminalDialog, command_line: str) -> None:
+    heartbeat = Heartbeat(dialog.report, warn)
     try:
-        run_with_client(lambda cluster: BareRestore(cluster, plan, dialog.report, dialog.warn).run(command_line))
+        run_with_client(
+            lambda cluster: heartbeat.during(BareRestore(cluster, plan, heartbeat, dialog.warn).run(command_line))
+        )
     except (HasysError, OSError, KeyboardInterrupt):
         warn(msg("cli_bare_restore.unfinished", "the restore is unfinished; the same command continues it"))
         raise

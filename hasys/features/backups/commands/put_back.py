@@ -15,6 +15,7 @@ from hasys.features.backups.workflow.restores.planning import Subject
 from hasys.features.backups.workflow.restores.quarantine import PutBack, format_way_back, plan_put_back
 from hasys.model.coded_messages import msg
 from hasys.model.data_restore import describe_time
+from hasys.workflows.progress import Heartbeat
 
 
 def put_back(subject: Subject, ids: Sequence[str], node: str, *, accept_loss: bool, dry_run: bool, yes: bool) -> None:
@@ -25,17 +26,18 @@ def put_back(subject: Subject, ids: Sequence[str], node: str, *, accept_loss: bo
         return
     if not yes:
         click.confirm(translate(msg("cli_data_restore.confirm", "Restore?")), abort=True)
+    heartbeat = Heartbeat(echo, warn)
     if plan.files is not None:
-        job = GroupRestore(plan.files, echo)
-        run_even_alone(job.prepare)
+        job = GroupRestore(plan.files, heartbeat)
+        run_even_alone(lambda cluster: heartbeat.during(job.prepare(cluster)))
         with multi_step(on_hangup="finish"):
-            _print_result(plan, run_even_alone(job.install))
+            _print_result(plan, run_even_alone(lambda cluster: heartbeat.during(job.install(cluster))))
     elif (database := plan.database) is not None:
         echo(msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node))
-        prepared = run_even_alone(database.prepare)
+        prepared = run_even_alone(lambda cluster: heartbeat.during(database.prepare(cluster)))
         with multi_step(on_hangup="finish"):
             echo(msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=subject.name))
-            run_even_alone(lambda cluster: database.install(cluster, prepared))
+            run_even_alone(lambda cluster: heartbeat.during(database.install(cluster, prepared)))
             _print_result(plan, plan.node)
 
 

@@ -33,6 +33,7 @@ from hasys.model.output_decoding import decode_output
 from hasys.model.protected_paths import is_within
 from hasys.model.snapshots import Snapshot, find_mass_change, select_snapshot
 from hasys.node.config_discovery import load_local_config
+from hasys.workflows.progress import Heartbeat
 
 _REPOSITORY_CONFLICT = msg(
     "cli_data_restore.repository_conflict",
@@ -283,11 +284,12 @@ def _restore_group(plan: Plan, options: _Options, skipped: tuple[str, ...]) -> N
         )
     if not _confirm(options):
         return
-    job = execution.GroupRestore(plan, echo, software)
+    heartbeat = Heartbeat(echo, warn)
+    job = execution.GroupRestore(plan, heartbeat, software)
     with _advising_on_interruption(group):
-        run_even_alone(job.prepare)
+        run_even_alone(lambda cluster: heartbeat.during(job.prepare(cluster)))
         with multi_step(on_hangup="finish"):
-            node = run_even_alone(job.install)
+            node = run_even_alone(lambda cluster: heartbeat.during(job.install(cluster)))
             echo(
                 msg(
                     "cli_data_restore.restored",
@@ -349,7 +351,9 @@ def _restore_files(subject: Subject, paths: tuple[str, ...], out: str, options: 
         return
     with _advising_on_interruption(subject.name):
         result = run_even_alone(
-            lambda cluster: execution.restore_files(cluster, subject.name, node, snapshot.id, paths, out)
+            lambda cluster: Heartbeat(warn).during(
+                execution.restore_files(cluster, subject.name, node, snapshot.id, paths, out)
+            )
         )
     echo(msg("cli_data_restore.files_restored", "files restored: {count}", count=result.restored))
     for note in result.notes:

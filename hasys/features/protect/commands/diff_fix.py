@@ -9,6 +9,7 @@ from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.confirmation import confirm_plan
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import warn
 from hasys.features.protect.workflow.preparation import describe_plan
 from hasys.features.protect.workflow.repair import Repair, execute_repair, plan_repair, wait_for_comparison
 from hasys.model import cluster_level
@@ -16,6 +17,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.node_calls import reachable_servers
+from hasys.workflows.progress import Heartbeat
 
 
 @multi_step(on_hangup="interrupt")
@@ -39,9 +41,14 @@ def fix_differences(group: str, report: ProposalReport, yes: bool, dry_run: bool
         if not confirm_plan(yes=yes):
             raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
         for repair in repairs:
-            run_with_client(partial(execute_repair, repair=repair, on_progress=print_message))
+            run_with_client(partial(_execute, repair=repair))
         print_message(msg("cli_diff.waiting", "waiting for the next comparison ..."))
         run_with_client(lambda cluster: wait_for_comparison(cluster, group))
+
+
+async def _execute(cluster: ClusterClient, repair: Repair) -> None:
+    heartbeat = Heartbeat(print_message, warn)
+    await heartbeat.during(execute_repair(cluster, repair, heartbeat))
 
 
 def _propose(group: str, repairs: list[Repair], report: ProposalReport) -> None:

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from typing import Any, TypeVar
 
 import click
 
-from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.confirmation import confirm
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate, warn
 from hasys.features.protect.commands import proposal
 from hasys.features.protect.workflow.procedures.session import Session
+from hasys.workflows.progress import Heartbeat
+
+_Result = TypeVar("_Result")
 
 
 def create_session(timeout: float, *, dry_run: bool, yes: bool) -> Session:
-    return Session(run_with_client, print_message, warn, confirm, _ask, timeout, dry_run, yes)
+    heartbeat = Heartbeat(print_message, warn)
+
+    def run(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]) -> _Result:
+        return run_with_client(lambda cluster: heartbeat.during(task(cluster)))
+
+    return Session(run, heartbeat, warn, confirm, _ask, timeout, dry_run, yes)
 
 
 def _ask(question: str) -> bool:

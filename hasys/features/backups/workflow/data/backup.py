@@ -19,12 +19,11 @@ from hasys.model.snapshots import Snapshot
 from hasys.util.waiting import Attempts
 from hasys.workflows.node_calls import CallFailed, call_step
 from hasys.workflows.postgresql.backup import fetch_backup_status, run_backup
-from hasys.workflows.progress import ProgressCallback
+from hasys.workflows.progress import Heartbeat, ProgressCallback
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-PROGRESS_SECONDS = 10.0
 _ARCHIVER_START_SECONDS = 15.0
 _DATABASE_TIME_PRECISION_SECONDS = 1.0
 """pgBackRest records the end of a backup in whole seconds."""
@@ -117,17 +116,11 @@ async def _back_up_database(cluster: Client, name: str, report: ProgressCallback
 
 
 async def _with_progress(work: Awaitable[_Result], report: ProgressCallback) -> _Result:
-    task, elapsed = asyncio.ensure_future(work), 0.0
-    try:
-        while not (await asyncio.wait([task], timeout=(pause := min(max(PROGRESS_SECONDS, elapsed), 60))))[0]:
-            elapsed += pause
-            report(
-                msg(
-                    "data_backup.still_running",
-                    "running for {seconds:g} s; the backup continues if you interrupt this command",
-                    seconds=elapsed,
-                )
-            )
-        return task.result()
-    finally:
-        task.cancel()
+    def describe(seconds: float) -> str:
+        return msg(
+            "data_backup.still_running",
+            "running for {seconds:g} s; the backup continues if you interrupt this command",
+            seconds=seconds,
+        )
+
+    return await Heartbeat(report, describe=describe).during(work)
