@@ -29,5 +29,11 @@ def best_error_line(output: str) -> str:
     return program_output(best[1][:MAX_LINE_CHARS])
 
 
+def error_lines(output: str, limit: int = 3) -> str:
+    """Return the last errors in one line. Use it instead of :func:`best_error_line` for a log that is discarded."""
+    lines = dict.fromkeys(line.strip()[:MAX_LINE_CHARS] for line in output.splitlines() if _score_error_line(line))
+    return program_output(" / ".join([*lines][-limit:])) if lines else best_error_line(output)
+
+
 def _score_error_line(line: str) -> int:
     return 2 if any(error in line for error in _OS_ERRORS) else 1 if _ERROR_KEYWORDS.search(line) else 0

@@ -7,15 +7,19 @@ from the sandbox.
 from __future__ import annotations
 
 import os
+import re
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
 import anyio
 
-from hasys.model.coded_messages import msg
+from hasys.features.drills.sandbox.unit_failures import COMMAND_PROPERTIES, LogFiles, describe_failed_command
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
+from hasys.model.failure_reason_extraction import error_lines
 from hasys.resources.driver import TemporaryError
-from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS, Systemctl
+from hasys.resources.systemd_unit.systemctl import JOURNAL_LINES, QUERY_TIMEOUT_SECONDS, Systemctl
 
 BOOT_TIMEOUT_SECONDS = 60.0
 """The time that systemd may take to start on a busy machine."""
@@ -23,6 +27,8 @@ MIN_CALL_TIMEOUT_SECONDS = 30.0
 """The shortest timeout for a call to systemctl. It is long because a drill runs at the lowest priority."""
 _SYSTEMD_PATHS = ("/usr/lib/systemd/systemd", "/lib/systemd/systemd")
 _UNIT_DIRECTORY = Path("/run/systemd/system")
+_JOURNAL_DIR = "/run/log/journal"
+"""Nothing in the sandbox flushes the journal to /var/log."""
 _TARGET = "hasys-drill.target"
 _NO_DEFAULT_DEPENDENCIES = "[Unit]\nDefaultDependencies=no\n"
 """Without this, a socket-activated service would pull in the boot sequence of a whole machine."""
@@ -57,6 +63,10 @@ class SandboxSystemctl(Systemctl):
     network is already up and no disk will ever appear.
     """
 
+    def __init__(self) -> None:
+        super().__init__()
+        self._log_files = LogFiles()
+
     async def wait_for_boot(self) -> None:
         """Wait until systemd has started. Raises ``TemporaryError`` on a timeout."""
         with anyio.move_on_after(BOOT_TIMEOUT_SECONDS):
@@ -88,6 +98,7 @@ class SandboxSystemctl(Systemctl):
         for unit in order:
             code, output = await super().call("start", "--job-mode=ignore-dependencies", "--", unit, timeout=timeout)
             if code:
+                output = await self._explain_failure(unit, output)
                 return code, output if unit == words[-1] else msg(
                     "drill_sandbox.required_unit_failed",
                     "required unit {unit} failed to start: {output}",
@@ -95,6 +106,27 @@ class SandboxSystemctl(Systemctl):
                     output=output,
                 )
         return 0, ""
+
+    async def _explain_failure(self, unit: str, output: str) -> str:
+        """Return the failed command and its errors. systemctl only refers to the journal."""
+        if not output:  # The driver takes this for an interrupted call.
+            return output
+        with suppress(TemporaryError):
+            _, text = await self._run(QUERY_TIMEOUT_SECONDS, "show", f"--property={COMMAND_PROPERTIES}", "--", unit)
+            output = describe_failed_command(text) or output
+        return join_texts(": ", filter(None, (output, error_lines(await self.journal_tail(unit)))))
+
+    async def journal_tail(self, unit: str) -> str:
+        """Return the last lines that the unit has logged in this drill, to its own files or to the journal."""
+        program, text = re.split(r"@|\.\w+$", unit)[0], ""
+        # journald cannot tell the unit of a process that has already exited. The directory excludes the machine's logs.
+        matches = (f"_SYSTEMD_UNIT={unit}", "+", f"SYSLOG_IDENTIFIER={program}")
+        options = ("--no-pager", "--quiet", "--output=cat", f"--lines={JOURNAL_LINES}", f"--directory={_JOURNAL_DIR}")
+        with suppress(OSError):
+            await self._runner.run((self.journalctl, "--sync"), MIN_CALL_TIMEOUT_SECONDS)
+            code, text = await self._runner.run((self.journalctl, *options, *matches), MIN_CALL_TIMEOUT_SECONDS)
+            text = text if code == 0 else ""
+        return "\n".join(filter(None, (text, self._log_files.read_new(program))))
 
     async def _run(self, timeout: float, *words: str) -> tuple[int, str]:
         return await super()._run(max(timeout, MIN_CALL_TIMEOUT_SECONDS), *words)
