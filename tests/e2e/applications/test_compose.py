@@ -107,7 +107,7 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
         office.sh("n2", f"kill -9 $(docker inspect -f '{{{{.State.Pid}}}}' {WEB})")
         add_record(office, 3)
         office.sh("n2", "journalctl -u compose-my-wiki | grep 'restarting web'")
-        office.wait_success("n2", "hasys diff wiki | grep wiki:latest")
+        office.wait_success("n2", "hasys diff wiki | grep '^n1 .*wiki:latest'")
         office.sh("n2", "hasys diff wiki --fix --yes")
         office.wait_redundant("wiki")
 

@@ -15,6 +15,7 @@ from hasys.features.protect.workflow.repair import Repair, execute_repair, plan_
 from hasys.model import cluster_level
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
+from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.node_calls import reachable_servers
 from hasys.workflows.progress import Heartbeat
@@ -73,6 +74,18 @@ async def _plan(cluster: ClusterClient, group: str, report: ProposalReport) -> l
                 "cli_diff.no_source",
                 "group {group} has no Active to copy from; see 'hasys status {group}'",
                 group=group,
+            )
+        )
+    # After a takeover without a leader, the comparison names the returning node until the leader adopts the group.
+    active = (await cluster.status(group)).groups[0].active
+    if stored.spec.mode != pb.GroupSpec.Farm and active not in ("", comparison.active):
+        raise Refused(
+            msg(
+                "cli_diff.source_outdated",
+                "{group} runs on {node}, but the comparison is still based on {source}; try again in a minute",
+                group=group,
+                node=active,
+                source=comparison.active,
             )
         )
     standbys = [node.name for node in stored.spec.nodes if node.name != comparison.active]
