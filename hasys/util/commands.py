@@ -148,7 +148,7 @@ def output_or_empty(argv: Argv, *, timeout: float, check: bool = True, **options
     """Return the output of a program, or "" where :func:`run` would raise."""
     try:
         return run(argv, timeout=timeout, check=check, **options).stdout
-    except CommandError:
+    except OSError:  # Without a free descriptor, the error is no CommandError.
         return ""
 
 

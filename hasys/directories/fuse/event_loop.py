@@ -77,7 +77,7 @@ class EventLoop:
             os.eventfd_write(self._wakeup_fd, 1)
 
     def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
-        """Run a slow job in a thread, and pass its result to ``on_done`` in the event loop. The job must not raise."""
+        """Run a slow job in a thread, and pass its result to ``on_done``. If the job raises, so does :meth:`run`."""
         self._pool.run_in_thread(job, on_done)
 
     def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:

@@ -44,14 +44,16 @@ def dial(addresses: Sequence[str], port: int, group: str, node: str, settings: S
     """Connect to the group's worker on another node. Blocks, and raises :class:`ConnectError`."""
     reason = msg("directory_worker.no_address", "the node has no address")
     for address in addresses:
-        sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
+        sock = None
         try:
+            sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
             sock.settimeout(TIMEOUT_SECONDS)
             sock.connect((address, port))
             sock.sendall(greeting(group))
             return _start_tls(sock, settings, node, server=False)
         except (OSError, HasysError) as e:
-            sock.close()
+            if sock is not None:
+                sock.close()
             reason = msg(
                 "directory_worker.connect_failed",
                 "{address} port {port}: {cause}",

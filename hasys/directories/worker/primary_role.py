@@ -514,10 +514,9 @@ def _unmount(paths: list[str]) -> str:
     This runs in a thread, because the kernel may still send requests.
     """
     for path in paths:
-        if path not in mount.mount_points(path):
-            continue  # an earlier attempt has unmounted it
         try:
-            mount.unmount(path)
+            if path in mount.mount_points(path):  # an earlier attempt may have unmounted it
+                mount.unmount(path)
         except OSError as e:
             if e.errno == errno.EBUSY:
                 return msg(
