@@ -184,7 +184,8 @@ def _with_restart(check: dict[str, Any], resource: str) -> dict[str, Any]:
     # The delays leave time for a service that opens its port only after it has loaded its data.
     restart = {"resource": resource, "startTime": "60s"}
     # An overloaded machine delays the check itself by seconds, and a restart would only add to the load.
-    timing = {"timeout": check.get("timeout", "10s"), "interval": "10s", "startDelay": "60s"}
+    # A check that lasted a whole interval would skip the next one, and double the time to notice a hang.
+    timing = {"timeout": check.get("timeout", "9s"), "interval": "10s", "startDelay": "60s"}
     return {**check, **timing, "action": "Restart", "restart": restart}
 
 

@@ -55,7 +55,8 @@ def test_service_starts_after_its_files_and_address() -> None:
     assert "dns-replies" in service.after
     assert objects["dns"].group.spec.failover.stop_timeout.seconds > service.stop_timeout.seconds == 600
     assert objects["dns-answers"].monitor.spec.tcp.port == 53
-    assert objects["dns-answers"].monitor.spec.timeout.seconds == 10
+    monitor = objects["dns-answers"].monitor.spec
+    assert monitor.timeout.seconds == 9 < monitor.interval.seconds
     assert objects["dns-file"].config_file.spec.content == PROFILE.files[0].content
     first, second = (objects[name].replicated_directory.spec for name in ("dns-data", "dns-data-2"))
     assert (first.path, first.first_copy, list(first.exclude)) == ("/srv/zones: all", "n1", [])
