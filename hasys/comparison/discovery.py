@@ -261,7 +261,7 @@ class Discovery:
             return
         environment, directory = dict(invocation.environment), invocation.directory or "/"
         search_path = environment.get("PATH", _SEARCH_PATH)
-        program, *arguments = invocation.argv
+        program, *arguments = invocation.final_argv
         self._add_program(self._find_program(program, search_path, directory), is_service=is_service)
         self._add_user(invocation.user)
         if directory != "/":

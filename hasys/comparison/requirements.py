@@ -8,6 +8,9 @@ from hasys.model.value_class import value_class
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
+THROUGH_SHELL = ("/bin/sh", "-c", 'exec "$0" "$@"')
+"""The start of a command whose program replaces a shell, with the same process ID and arguments."""
+
 
 @value_class
 class Invocation:
@@ -17,6 +20,13 @@ class Invocation:
     user: str = ""
     directory: str = ""
     environment: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def final_argv(self) -> tuple[str, ...]:
+        """The command without :data:`THROUGH_SHELL`, in which a unit file doubles each dollar sign."""
+        start, rest = self.argv[: len(THROUGH_SHELL)], self.argv[len(THROUGH_SHELL) :]
+        script = start[-1].replace("$$", "$").split() if rest else []
+        return rest if start[:2] == ("/bin/sh", "-c") and script == ["exec", '"$0"', '"$@"'] else self.argv
 
     @staticmethod
     def of(source: pb.Run | pb.Script | mpb.ScriptMonitor) -> Invocation:

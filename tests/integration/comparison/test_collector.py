@@ -267,3 +267,12 @@ def test_unit_of_an_init_script_is_not_missing_while_systemd_reloads(n1: Node, n
     (n2.root / unit[1:]).unlink()
     (n2.root / "etc/init.d/ldap").unlink()
     assert compare(n1, n2, needs)["unit:ldap.service"] == "missing on n2"
+
+
+@pytest.mark.parametrize("script", ['exec "$0" "$@"', 'exec "$$0" "$$@"'])
+def test_program_that_replaces_a_shell_is_the_service(n1: Node, script: str) -> None:
+    n1.write("/home/kim/my app/erpd", "", 0o755)
+    n1.write("/etc/erpd.conf", "port = 80\n")
+    n1.write("/etc/systemd/system/shop.service", f"[Service]\nExecStart=/bin/sh -c '{script}' '/home/kim/my app/erpd'")
+    found = n1.collect(Requirements(units=("shop.service",))).discovered
+    assert set(found) >= {"program:/home/kim/my app/erpd", "file:/etc/erpd.conf"}

@@ -34,6 +34,8 @@ from hasys.node.programs import show_unit
 _SHARED_USERS = frozenset(("root", "nobody", "daemon", "www-data", "apache", "wwwrun"))
 _DBCONFIG = Path("/etc/dbconfig-common")
 _RUNTIME_DIRECTORY = re.compile(r"/run/([\w.-]+)")
+_EXECUTABLE = re.compile(r'path=(?:/bin/sh ; argv\[\]=/bin/sh -c exec "\$\$?0" "\$\$?@" )?(/\S+)')
+"""The program of a command in ``systemctl show``, also if it replaces a shell."""
 _PHP_SERVER = re.compile(r"php-(fpm|cgi)|(lib|mod_)php")
 _PHP_PATHS = ("/etc/php", "/etc/php.d", "/etc/php.ini", "/var/lib/php/sessions", "/var/lib/php/session")
 """The settings and the default session directories of PHP on Debian and Red Hat."""
@@ -109,7 +111,7 @@ def _find_runtime_rules(status: UnitStatus, facts: processes.ProcessFacts, selec
 def _predict_facts(status: UnitStatus) -> processes.ProcessFacts:
     """Return what its unit says about a service that waits for its first client or for its restart."""
     facts = processes.ProcessFacts()
-    facts.executables.update(map(os.path.realpath, re.findall(r"path=(/\S+)", status["ExecStart"])))
+    facts.executables.update(map(os.path.realpath, _EXECUTABLE.findall(status["ExecStart"])))
     facts.arguments += find_paths(status["ExecStart"])
     facts.working_directories.update(find_paths(status["WorkingDirectory"].lstrip("!-")))
     with suppress(KeyError):

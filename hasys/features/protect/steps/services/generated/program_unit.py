@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from hasys.comparison.requirements import THROUGH_SHELL
 from hasys.features.protect.steps.services.generated.restart_loops import MAX_PAUSE_SECONDS, find_pause
 from hasys.features.protect.steps.services.generated.running_programs import CRON_UNITS, RC_LOCAL_UNIT, Program
 from hasys.features.protect.steps.services.generated.start_lines import Expansion
@@ -39,8 +40,6 @@ _LIMITS = {
     "core file size": "CORE", "address space": "AS", "data size": "DATA", "file size": "FSIZE", "cpu time": "CPU",
     "msgqueue size": "MSGQUEUE", "realtime priority": "RTPRIO",
 }  # fmt: skip
-_THROUGH_SHELL = ("/bin/sh", "-c", 'exec "$0" "$@"')
-"""The start of a command whose program replaces a shell, with the same process ID and arguments."""
 
 
 def derive(unit: str, program: Program, starts: Sequence[Expansion]) -> GeneratedUnit:
@@ -106,7 +105,7 @@ def read_command(unit: str, text: str) -> tuple[tuple[str, ...], str]:
     words = shlex.split(settings["ExecStart"].rstrip("\\"))
     argv = tuple(values.get(word, word.replace("$$", "$")) for word in words)
     if argv[:2] == ("/bin/sh", "-c"):  # A shell is never the program itself.
-        argv = argv[len(_THROUGH_SHELL) :]
+        argv = argv[len(THROUGH_SHELL) :]
     return argv, settings.get("WorkingDirectory", "/")
 
 
@@ -191,7 +190,7 @@ def _needs_shell(command: str) -> bool:
 
 def _render(unit: str, program: Program, words: Sequence[str], optional: str = "") -> str:
     directory = program.directory.replace("%", "%%") if _is_plain_directory(program.directory) else "/"
-    shell = _THROUGH_SHELL if _needs_shell(program.find_command()) else ()
+    shell = THROUGH_SHELL if _needs_shell(program.find_command()) else ()
     settings = (
         f"Type={'forking' if program.has_detached else 'simple'}",
         *_account_settings(program),
