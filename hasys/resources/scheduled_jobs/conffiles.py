@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import fnmatch
 import hashlib
+import logging
 import os
 import re
 import stat
@@ -28,6 +29,8 @@ from hasys.model.crontab import CronLine, Crontab
 from hasys.resources.scheduled_jobs.templates import with_taboos
 from hasys.util.files import read_regular, replace_file, sync_directory
 
+log = logging.getLogger(__name__)
+
 _LOGROTATE_CONFIG = "/etc/logrotate.conf"
 
 
@@ -39,6 +42,8 @@ def needs_stand_in(machine: Machine, name: str) -> bool:
     if (path.stat().st_uid, path.stat().st_gid) != (os.geteuid(), os.getegid()):  # Its group must not gain access.
         return False
     if _is_rotation(name) and not re.fullmatch(r"[\w.+-]+", path.name, re.ASCII):  # It must be a literal pattern.
+        return False
+    if _is_rotation(name) and machine.locate(_LOGROTATE_CONFIG).is_off_limits:
         return False
     packages = open_database(machine)
     is_conffile = isinstance(packages, DpkgDatabase) and bool(packages.owner_of(name))
@@ -81,17 +86,28 @@ class Conffiles:
         found = fnmatch.filter(records.list_names(self._path(names.CONFFILE_DIR)), "*:*")
         return [f"/etc/{record.replace(':', '/')}" for record in found]
 
-    def _update_taboos(self) -> None:
-        """Make the machine's logrotate skip exactly the files of rules that have a record."""
-        files = [os.path.basename(name) for name in self._list_recorded() if _is_rotation(name)]
+    def _update_taboos(self) -> bool:
+        """Make the machine's logrotate skip exactly the files of rules that have a record, and return whether it does.
+
+        A configuration that cannot be written is no error while the mode from an earlier version disables the files.
+        """
+        rules = [self._path(name) for name in self._list_recorded() if _is_rotation(name)]
         # This also makes the agent call again when logrotate is installed, or when the file loses its lines.
         self._machine.read_text(_LOGROTATE_CONFIG)
         location = self._machine.locate(_LOGROTATE_CONFIG)
         if location.is_off_limits:
-            return
+            return False
         path = self._path(location.path).resolve()  # The location may be from before the latest change.
-        if path.is_file() and (text := with_taboos(old := _read(path), files)) != old:
-            _replace(path, text)
+        if path.is_file() and (text := with_taboos(old := _read(path), (rule.name for rule in rules))) != old:
+            try:
+                _replace(path, text)
+            except OSError as error:
+                enabled = (rule.name for rule in rules if rule.exists() and not rule.stat().st_mode & stat.S_IWGRP)
+                if with_taboos(old, enabled) != old:
+                    raise
+                log.warning("cannot write %s, so a mode still disables the group's rules: %s", path, error)
+                return False
+        return True
 
     def _read_record(self, name: str) -> tuple[int, str] | None:
         return records.read_or_refuse(self._record(name), _parse_record)
@@ -121,7 +137,8 @@ class Conffiles:
                 self._exchange(name, copy, mode, digest)
             present = stat.S_IMODE(path.stat().st_mode)
             if _is_rotation(name) and present == mode | stat.S_IWGRP:  # Earlier versions disabled it with this mode.
-                self._update_taboos()
+                if _has_gate(name, text) and not self._update_taboos():
+                    return
                 path.chmod(present := mode)
             if present != _disable(name, present):  # The administrator's mode stays, so the file itself gets the gate.
                 stand_in.chmod(present)

@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -176,9 +177,30 @@ def test_rule_keeps_its_former_gate_until_the_new_one_is_written(
     (rule := active.root / "etc/logrotate.d/poller").chmod(0o664)
     active.write("/etc/logrotate.conf", LOGROTATE_CONFIG)
     monkeypatch.setattr(conffiles, "replace_file", fail)
+    (gate := active.root / "etc/hasys-jobs/shop/gate").unlink()
+    active.files.maintain(PACKAGED)
+    assert (rule.stat().st_mode & 0o777, gate.exists()) == (0o664, True)
+    active.files.release(None, is_holder=True)
+    assert (rule.stat().st_mode & 0o777, rule.read_text()) == (0o644, PACKAGED["/etc/logrotate.d/poller"])
+
+
+@needs_dpkg
+def test_rule_without_any_gate_is_an_error(active: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    active.write("/etc/logrotate.conf", LOGROTATE_CONFIG)
+    monkeypatch.setattr(conffiles, "replace_file", Mock(side_effect=PermissionError))
     with pytest.raises(PermissionError):
         active.files.maintain(PACKAGED)
+
+
+@needs_dpkg
+def test_configuration_that_is_off_limits_is_no_gate(active: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    machine, locate = active.files.machine, active.files.machine.locate
+    (rule := active.root / "etc/logrotate.d/poller").chmod(0o664)
+    off_limits = Mock(is_off_limits=True, is_file=False, entry=None)
+    monkeypatch.setattr(machine, "locate", lambda name: off_limits if name == "/etc/logrotate.conf" else locate(name))
+    active.files.maintain(PACKAGED)
     assert rule.stat().st_mode & 0o777 == 0o664
+    assert not conffiles.needs_stand_in(machine, "/etc/logrotate.d/poller")
 
 
 @pytest.fixture
