@@ -75,7 +75,13 @@ def start_project(office: Office, compose: str) -> None:
 def check_start_without_the_override(office: Office, compose: str) -> None:
     """Compose 2 passes the anonymous volume of web on, whereas Compose 1 creates an empty one."""
     office.sh("n1", f"cd /opt/my-wiki && {compose} -f docker-compose.yml up -d")
-    office.wait_success("n1", f"docker exec {WEB} grep compose_my.wiki /proc/1/cgroup")
+    if compose == "docker compose":
+        office.wait_success("n1", f"docker exec {WEB} grep compose_my.wiki /proc/1/cgroup")
+    else:  # hasys stops web at once. Its successor has the slice above its cgroup namespace, and cannot see it.
+        office.wait_success("n1", "journalctl -u compose-my-wiki | grep 'web gets its replicated volumes back'")
+    office.wait_success(
+        "n1", f"grep /compose_my.wiki.slice/ /proc/$(docker inspect -f '{{{{.State.Pid}}}}' {WEB})/cgroup"
+    )
     office.wait_success("n1", f"docker inspect -f '{{{{.HostConfig.CgroupParent}}}}' {WEB} | grep compose_my.wiki")
     office.wait_page(f"http://{VIP}/cgi-bin/count", "hello 5 5 5 5 5")
 
