@@ -162,7 +162,8 @@ class Servers:
 
     def status(self, machine: str = "n1") -> Status:
         """Return the output of ``hasys status -o json``."""
-        parsed: Status = json.loads(self[machine].run("hasys status -o json").output)
+        # The output includes standard error, where a warning follows the status while there is no majority.
+        parsed: Status = json.JSONDecoder().raw_decode(self[machine].run("hasys status -o json").output)[0]
         return parsed
 
     def wait_redundant(self, group: str, machine: str = "n1") -> Status:
