@@ -79,6 +79,8 @@ class ReasonKind(StrEnum):
     # Why a group would not survive the loss of its node.
     STANDBYS_UNREACHABLE = "StandbysUnreachable"
     """Without a leader: these are all other nodes of the group, and none of them responds."""
+    TAKEOVER_UNRECORDED = "TakeoverUnrecorded"
+    """This node has taken the group over without a leader, and the assignment still names another node."""
     NEEDED_FOR_MAJORITY = "NeededForMajority"
     """The majority needs this node, although every voter is reachable."""
     VOTERS_UNREACHABLE = "VotersUnreachable"

@@ -179,6 +179,8 @@ def _describe_takeover_faults(view: ClusterView) -> str:
 def classify_problem(problem: str, group: Group, view: ClusterView) -> Reason:
     """Return the typed reason for a result of :func:`explain_not_redundant` with the same group and view."""
     holder = group.assignment.node
+    if problem and group.quorum_override_holder not in ("", holder):
+        return Reason(ReasonKind.TAKEOVER_UNRECORDED, (group.quorum_override_holder,))
     if not problem or problem != describe_quorum_loss(holder, view):
         return NO_REASON
     if unreachable := _list_unreachable_voters(holder, view):

@@ -1396,7 +1396,7 @@ class TypedReason(_message.Message):
     kind: _builtins.str
     """LostNodeUnconfirmed | TakeoverPossible | LastNodeModeEnding | NotReleased | HolderDiskFailed | AwaitsAgent |
     Unmonitored | ReplicaChoiceNeeded | NeededForMajority | VotersUnreachable | StartPending | Frozen | PeerAlive |
-    NotHeld | WritesPaused | WritesBlocked | StandbysUnreachable. More values may be added.
+    NotHeld | WritesPaused | WritesBlocked | StandbysUnreachable | TakeoverUnrecorded. More values may be added.
     Empty if the cause has no kind.
     """
     @_builtins.property

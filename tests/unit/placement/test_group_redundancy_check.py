@@ -261,3 +261,12 @@ def test_a30_failover_prefers_node_that_passes_preflight() -> None:
     web = replace(view.groups["web"], candidates=(*WEB.candidates, Candidate("n3", 1)))
     lost = replace(view, nodes={**view.nodes, "n1": make_node("n1", 100.0)}, groups={"web": web})
     assert decide(lost, 200.0).groups["web"].assignment.node == "n3"
+
+
+@pytest.mark.parametrize(
+    ("claimant", "expected"), [("n2", Reason(ReasonKind.TAKEOVER_UNRECORDED, ("n2",))), ("n1", NO_REASON)]
+)
+def test_takeover_that_the_assignment_lacks_has_a_typed_reason(claimant: str, expected: Reason) -> None:
+    view = serving_view(SINCE, healthy_node("n2", SINCE))
+    group = with_changes(view.groups["web"], override_epochs={claimant: 4})
+    assert classify_problem(explain_not_redundant(group, view), group, view) == expected

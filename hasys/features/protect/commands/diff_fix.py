@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from hasys.api.schema.reasons import redundancy_reason
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.confirmation import confirm_plan
@@ -15,6 +16,7 @@ from hasys.features.protect.workflow.repair import Repair, execute_repair, plan_
 from hasys.model import cluster_level
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
+from hasys.model.message_codes import ReasonKind
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.node_calls import reachable_servers
@@ -77,7 +79,8 @@ async def _plan(cluster: ClusterClient, group: str, report: ProposalReport) -> l
             )
         )
     # After a takeover without a leader, the comparison names the returning node until the leader adopts the group.
-    active = (await cluster.status(group)).groups[0].active
+    reason = redundancy_reason(view := (await cluster.status(group)).groups[0])
+    active = reason.nodes[0] if reason.kind == ReasonKind.TAKEOVER_UNRECORDED else view.active
     if stored.spec.mode != pb.GroupSpec.Farm and active not in ("", comparison.active):
         raise Refused(
             msg(

@@ -25,5 +25,10 @@ async def test_returning_node_is_no_source_for_the_one_that_took_over(monkeypatc
     monkeypatch.setattr(diff_fix, "plan_repair", AsyncMock(side_effect=lambda _cluster, _comparison, node: node))
     with pytest.raises(Refused, match=pattern("cli_diff.source_outdated")):
         await diff_fix._plan(cluster, "wiki", Mock())
+    view.active = "n1"  # Once the returning node is Ready, the status names it too.
+    view.typed_alone.CopyFrom(pb.TypedReason(kind="TakeoverUnrecorded", nodes=["n2"]))
+    with pytest.raises(Refused, match=pattern("cli_diff.source_outdated", node="n2")):
+        await diff_fix._plan(cluster, "wiki", Mock())
+    view.ClearField("typed_alone")
     for view.active in ("n1", ""):
         assert await diff_fix._plan(cluster, "wiki", Mock()) == ["n2"]
