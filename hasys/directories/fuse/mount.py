@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import select
 from contextlib import suppress
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from hasys.model.coded_messages import msg
 _NOSUID, _NODEV, _NOEXEC = 2, 4, 8
 _FORCE, _DETACH, _NOFOLLOW = 1, 2, 8
 _FS_TYPE = "fuse.hasys"
+_MAX_TABLE_READS = 20
 DEVICE = "/dev/fuse"
 _INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
 _SYNCHRONOUS, _REMOUNT, _NOSYMFOLLOW, _ST_NOSYMFOLLOW = 16, 32, 256, 0x2000
@@ -135,5 +137,15 @@ def increase_read_ahead(path: str) -> None:
 
 
 def mount_table() -> tuple[model_mount_table.Mount, ...]:
-    """Return the mounts of this thread's mount namespace, which may be a temporary one."""
-    return model_mount_table.parse_mountinfo(Path("/proc/thread-self/mountinfo").read_text("utf-8", "surrogateescape"))
+    """Return the mounts of this thread's mount namespace, which may be a temporary one.
+
+    The kernel produces the table page by page. If a mount changes in between, the lines can contradict each other, and
+    an intact view would look lost. The open file signals such a change (proc_pid_mounts(5)), so it is read again.
+    """
+    for _ in range(_MAX_TABLE_READS):
+        with Path("/proc/thread-self/mountinfo").open("rb") as file:
+            content, changes = file.read(), select.poll()
+            changes.register(file, select.POLLPRI)
+            if not changes.poll(0):
+                break
+    return model_mount_table.parse_mountinfo(content.decode("utf-8", "surrogateescape"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
+from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import standby_read_only_mount
 from tests.support.directories.environment import NEVER_DROPPED, create_environment, wait_until
 from tests.support.directories.package_upgrade import begin_upgrade, end_upgrade
@@ -108,3 +110,21 @@ def test_view_stays_intact_under_a_layer_on_a_machine_with_shared_mounts(tmp_pat
     """systemd shares all mounts. The kernel then repeats the layer underneath the view."""
     command = ["unshare", "--mount", sys.executable, "-c", _LAYER_ON_SHARED_MOUNT, tmp_path, standby]
     assert subprocess.check_output(command, text=True).splitlines() == ["True True", "False True"]
+
+
+def test_mount_table_is_read_again_after_a_change_during_the_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A layer that appeared between two pages of the table would make the view beneath it look lost."""
+    poll = select.poll
+
+    def mount_and_poll() -> object:
+        monkeypatch.undo()
+        subprocess.run(["mount", "-t", "tmpfs", "none", tmp_path], check=True)
+        return poll()
+
+    monkeypatch.setattr(select, "poll", mount_and_poll)
+    try:
+        assert str(tmp_path) in [mount.point for mount in fuse.mount_table()]
+    finally:
+        subprocess.run(["umount", tmp_path], check=False)
