@@ -164,6 +164,11 @@ DATA_COMMANDS = {
         _REPLICAS,
         msg("help_summary.replica", "Rebuild a broken replica of a database or a directory."),
     ),
+    "downgrade": _command(
+        "downgrade:downgrade",
+        _REPLICAS,
+        msg("help_summary.data_downgrade", "Let older packages start on data that was upgraded."),
+    ),
     "quarantine": _command(
         "quarantine:quarantine", _REPLICAS, msg("help_summary.quarantine", "List, export or delete quarantined data.")
     ),

@@ -215,6 +215,7 @@ EXAMPLES: dict[str, list[str]] = {
     "data quarantine inspect": ["hasys data quarantine inspect ID"],
     "data quarantine export": ["hasys data quarantine export ID /var/tmp/found"],
     "data quarantine delete": ["hasys data quarantine delete ID"],
+    "data downgrade": ["hasys data downgrade db"],
     "data rebuild": ["hasys data rebuild db n2"],
     "cluster backup": ["hasys cluster backup shop.backup"],
     "cluster restore": [

@@ -13,12 +13,17 @@ import struct
 import sys
 from pathlib import Path
 
+from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
+from hasys.node.installation.package_hook_files import hook_command
 from hasys.reconciler.host.package_upgrades import PackageUpgrade
+from hasys.reconciler.upgrades.hook import VersionHook
+from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
 
 _FLOCK_STRUCT = "hhqqi"
+_ACTION_VARIABLE = "DPKG_HOOK_ACTION"
 
 
 def find_frontend() -> list[int]:
@@ -38,19 +43,51 @@ def _print(message: str) -> None:
     warn(concat("hasys: ", message))
 
 
+def _translate(message: str) -> str:
+    from hasys.cli.output_translation import translate
+
+    return translate(concat("hasys: ", message), err=True)
+
+
+def _begin(config: NodeConfig, pids: list[int]) -> None:
+    PackageUpgrade(config, _print).begin(pids)
+    if not Wrappers(config.run_dir).close():
+        return
+    versions = VersionHook(config, _print)
+    versions.observe(begins_run=True)
+    if pids and os.environ.get(_ACTION_VARIABLE) == "configure":
+        versions.wrap_scripts(pids[0], lambda name: hook_command(config, f"configured --package {name}"), _translate)
+
+
+def _end(config: NodeConfig, pids: list[int], *, is_frontend: bool) -> None:
+    try:
+        if Wrappers(config.run_dir).close(pids) and not is_frontend:
+            versions = VersionHook(config, _print)
+            versions.observe(begins_run=False)
+            if os.environ.get(_ACTION_VARIABLE) == "install":
+                versions.advise_on_unwrapped()
+    finally:
+        PackageUpgrade(config, _print).end(pids)
+
+
 def main() -> int:
     """Run the action in ``sys.argv``."""
     parser = argparse.ArgumentParser(description="Tell this node that dpkg is running. For internal use only.")
     parser.add_argument("config", type=Path)
-    parser.add_argument("action", choices=("begin", "end"))
+    parser.add_argument("action", choices=("begin", "end", "configured"))
     parser.add_argument("pids", type=int, nargs="*", help="the PID of dpkg")
     parser.add_argument("--frontend", action="store_true", help="the front end, such as apt, has finished")
+    parser.add_argument("--package", default="", help="the package whose script has succeeded")
     args = parser.parse_args()
     has_frontend = args.frontend or (args.action == "begin" and "DPKG_FRONTEND_LOCKED" in os.environ)
     try:
-        upgrade = PackageUpgrade(load(args.config), _print)
-        run_action = upgrade.begin if args.action == "begin" else upgrade.end
-        run_action([*args.pids, *(find_frontend() if has_frontend else ())])
+        config, pids = load(args.config), [*args.pids, *(find_frontend() if has_frontend else ())]
+        if args.action == "begin":
+            _begin(config, pids)
+        elif args.action == "end":
+            _end(config, pids, is_frontend=args.frontend)
+        else:
+            VersionHook(config, _print).finish(args.package)
     except (HasysError, OSError) as error:
         _print(
             msg(

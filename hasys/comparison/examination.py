@@ -22,6 +22,7 @@ from hasys.comparison.later_accounts import read_password_hashes
 from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import MAX_TEXT_BYTES, Entry, Location, Machine, is_below, is_remote
 from hasys.comparison.packages import PackageDatabase, hash_file
+from hasys.comparison.pins import describe_pins
 from hasys.comparison.software.digests import SoftwareDigests
 from hasys.comparison.software.listing import DIST_INFO, find_metadata
 from hasys.comparison.units import is_being_generated, read_unit
@@ -180,7 +181,8 @@ class Examiner:
         if package is None:
             return Fact()
         unmet = self.packages.first_unmet_dependency(package)
-        return _fact(version=package.version, state=package.state or None, unmet=unmet or None)
+        hold, pins = "yes" if package.is_held else None, describe_pins(self.machine, package) or None
+        return _fact(version=package.version, state=package.state or None, unmet=unmet or None, hold=hold, pins=pins)
 
     def _examine_password(self, name: str) -> Fact:
         password = read_password_hashes(self.machine).get(name)

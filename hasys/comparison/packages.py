@@ -43,6 +43,7 @@ class Package:
     depends: tuple[tuple[str, ...], ...] = ()
     """For each dependency, the names of its alternatives."""
     provides: tuple[str, ...] = ()
+    is_held: bool = False
 
 
 class PackageDatabase(ABC):
@@ -126,6 +127,7 @@ class DpkgDatabase(PackageDatabase):
                 fields.get("Essential") == "yes" or fields.get("Priority") in ("required", "important"),
                 tuple(filter(None, (_package_names(dependency, "|") for dependency in dependencies))),
                 _package_names(fields.get("Provides", ""), ","),
+                fields["Status"].split()[0] == "hold",
             )
             self._architectures.setdefault(name, []).append(fields.get("Architecture", ""))
             for words in map(str.split, fields.get("Conffiles", "").splitlines()):

@@ -2,7 +2,8 @@
 
 A dependency has a key of the form ``KIND:NAME``. Its state on one node is a set of attributes, which is empty if the
 dependency is missing there. :mod:`hasys.comparison.examination` produces the attributes. The rules have a direction:
-a newer package on the Standby is harmless, and an older one may be unable to read the data.
+a newer package on the Standby is harmless unless the Active holds it back, and an older one may be unable to read the
+data.
 """
 
 from __future__ import annotations
@@ -196,8 +197,18 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
                 node=fact.node,
             )
             return Assessment(message, fact is standby)
+    if active["version"] == standby["version"] and active["hold"] != standby["hold"]:
+        node = active.node if active["hold"] else standby.node
+        return Assessment(msg("difference.hold", "held only on {node}", node=node), is_breaking=False)
+    if active["version"] == standby["version"] and active["pins"] != standby["pins"]:
+        pins = _contrast_attribute("pins", active, standby)
+        return Assessment(msg("difference.pins", "pins {values}", values=pins), is_breaking=False)
     is_older = compare_versions(standby["version"], active["version"], upstream_only=True) < 0
     versions = _contrast_attribute("version", active, standby)
+    is_frozen = active["hold"] or (active["pins"] and active["pins"] != standby["pins"])
+    if is_frozen and compare_versions(standby["version"], active["version"]) > 0:
+        message = msg("difference.version_held", "version {values}, where it is held back", values=versions)
+        return Assessment(message, is_breaking=True)
     return Assessment(msg("difference.version", "version {values}", values=versions), is_older)
 
 

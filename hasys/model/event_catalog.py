@@ -156,6 +156,16 @@ _REASONS = (
         meaning="Every breaking difference between the nodes was removed or accepted.",
     ),
     EventReason(
+        "PackagesUpdated", N, "the packages of {group} on {node} were updated: {cause}",
+        meaning="hasys has installed the version that the data needs, run a postponed package script, or copied a hold "
+        "or a pin from the Active.",
+    ),
+    EventReason(
+        "PackageUpdateFailed", W, "the packages of {group} on {node} need attention: {cause}",
+        meaning="A postponed package script has failed, or a Standby cannot get the packages of the Active.",
+        advice="Follow the instructions in the message before the next failover.",
+    ),
+    EventReason(
         "DifferenceAccepted", N, "{actor} accepted a difference between the nodes of {group}: {cause}",
         meaning="A user declared a difference to be intended. It is reported again if it changes.",
     ),

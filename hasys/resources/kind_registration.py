@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
 import anyio
 
@@ -53,6 +53,36 @@ class NodeServices:
         return self[key] if key in self._services else None
 
 
+class StartGate(Protocol):
+    """Keeps the packages of a group's services and its data at the same version."""
+
+    async def admit(self, driver: Driver) -> None:
+        """Return once the driver may start its service. Raises ``PermanentError``."""
+
+    async def finish(self, driver: Driver, *, has_failed: bool) -> str | None:
+        """Run the package scripts that waited for this start. Return their problem or "", or None if none has run."""
+
+    async def wait_for_repair(self, driver: Driver) -> bool:
+        """Return True when a refusal of :meth:`admit` has ended, or False if there was none."""
+
+    async def explain_postponed(self, group: str) -> str:
+        """Return why a test of the group on this node would not show what a failover does, or ""."""
+
+
+START_GATE: ServiceKey[StartGate] = ServiceKey()
+
+
+class DataComment(Protocol):
+    """A line of text that is replicated with a database. The methods block, and raise ``OSError``."""
+
+    def read(self) -> str: ...
+
+    def write(self, text: str) -> None: ...
+
+    def list_socket_directories(self) -> list[str]:
+        """Return the directories through which local programs reach the database."""
+
+
 @value_class
 class PreflightContext:
     """The inputs of a preflight check, which tests whether one resource could start on this node."""
@@ -86,6 +116,8 @@ class Implementation(Generic[ResourceT]):
     """Return what this node certainly lacks to run the resource and how to fix it, or ""."""
     requirements: Callable[[ResourceT], Requirements] = lambda resource: Requirements()
     """Return the units, commands and files from which the comparison of nodes discovers the dependencies."""
+    open_comment: Callable[[ResourceT], DataComment] | None = None
+    """For replicated data without a mount point, return the place for the package versions that it has seen."""
     may_provide: bool = False
     """Whether the resource may create a file or a device for later resources."""
     create_drill_driver: Callable[[ResourceT, DriverContext, DrillSandbox], Driver | None] | None = None

@@ -44,6 +44,7 @@ def module_output(*argv: str) -> str:
         ("hasys.cli.boot_hook", "config"),
         ("hasys.node.compose", "directory"),
         ("hasys.cli.package_hook", "config begin end pids --frontend"),
+        ("hasys.reconciler.upgrades.job", "config request"),
     ],
 )
 def test_module_starts_and_accepts_its_arguments(command: str, accepted: str) -> None:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 
-from hasys.comparison import config_text, local_servers, user_lookup
+from hasys.comparison import config_text, local_servers, pins, user_lookup
 from hasys.comparison.examination import References
 from hasys.comparison.machine import Machine
+from hasys.comparison.packages import Package
 from hasys.comparison.software import listing
 from hasys.features.protect.steps.preparation.directory_service import add_ldap
 from hasys.features.protect.steps.proof import own_address, request_choice, web_sites
@@ -29,6 +30,7 @@ JOBS = [
     b"[Timer]\nOnCalendar=daily\n[Service]\nUser=app\nExecStart=-/opt/job.sh \\\n %n\nEnvironmentFile=-/etc/app\n",
 ]
 SETTINGS = [
+    b"Package: a* src:app\nPin: version 1.*\nPin-Priority: 1001\n\n# x\nPackage: *\nPin: release a=stable\n",
     b"server {\n server_name a.example;\n location /app { proxy_pass http://127.0.0.1:3306; } # x\n}\n",
     b"root /srv;\ninclude conf.d/*.conf;\nAlias /a /srv/a\na.example {\n",
     b"# hasys begins\nport = 1\n# hasys ends\ndata = '/srv/a b\\101' # x\nhost all @admins 192.0.2.1/32 trust\n",
@@ -88,6 +90,10 @@ def application_settings(data: bytes) -> None:
     web_sites.parse_web_sites(web_sites.read_configuration(str(file.parent), file.name))
     request_choice.find_marker([data])
     environment_file.parse_variables(text)
+    preferences = scratch.path(f"node{pins.APT_PREFERENCES}")
+    preferences.parent.mkdir(parents=True, exist_ok=True)
+    preferences.write_bytes(data)
+    pins.describe_pins(Machine(str(scratch.path("node"))), Package("app", "1", "app"))
     for line in syntax.split_lines(text):
         path_selection.find_paths(line)
         list(service_survey.split_line(line))

@@ -24,7 +24,7 @@ READERS = (
     "resources/ocf_promotable/redis.py", "resources/postgresql/configuration/syntax.py",
     "resources/postgresql/distribution_unit.py", "resources/postgresql/environment_file.py",
     "resources/postgresql/local_instance_discovery.py", "resources/postgresql/settings.py",
-    "resources/scheduled_jobs/*.py",
+    "resources/scheduled_jobs/*.py", "resources/systemd_unit/upgrades/packages.py",
 )  # fmt: skip
 _METHODS = "match|fullmatch|search|sub|subn|findall|finditer|split"
 _CALL = re.compile(rf"\bre\.(compile|{_METHODS})\(")

@@ -53,7 +53,8 @@ class Hasys(dnf.Plugin):
 """A plugin for dnf 4. It runs in the system's Python, which can be as old as 3.6."""
 
 
-def _hook_command(config: NodeConfig, arguments: str) -> str:
+def hook_command(config: NodeConfig, arguments: str) -> str:
+    """Return the shell command that runs the hook, and that never fails."""
     # While hasys itself is upgraded or removed, its files may be missing. With DPKG_ROOT, dpkg changes another system.
     run_dir, hook_file = shlex.quote(str(config.run_dir)), shlex.quote(str(_HOOK_FILE))
     conditions = f"[ ! -w {run_dir} ] || [ ! -f {hook_file} ] || [ x${{DPKG_ROOT:+set}} != x ]"
@@ -67,13 +68,13 @@ def _note(config: NodeConfig) -> str:
 
 def render_dnf_plugin(config: NodeConfig) -> str:
     """Return the source of the plugin for dnf."""
-    begin, end = (_hook_command(config, f"{action} $PPID") for action in ("begin", "end"))
+    begin, end = (hook_command(config, f"{action} $PPID") for action in ("begin", "end"))
     return _DNF_PLUGIN.format(note=_note(config), name=f"hasys-{config.instance}", begin=begin, end=end)
 
 
 def render_files(config: NodeConfig) -> dict[str, str]:
     """Return the content of the files for dpkg and apt, by path relative to /etc. Raises ``Refused``."""
-    command = partial(_hook_command, config)
+    command = partial(hook_command, config)
     if len(longest := command("end --frontend")) > _MAX_LINE_CHARS or '"' in longest or "\n" in longest:
         raise Refused(msg("package_hook.unsuitable_path", "the path of hasys or of node.yaml is unsuitable for apt"))
     note = _note(config)

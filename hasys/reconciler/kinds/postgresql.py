@@ -9,6 +9,7 @@ from hasys.reconciler.replicas.interfaces import (
 from hasys.reconciler.replicas.postgresql.database_requests import get_handlers
 from hasys.reconciler.replicas.postgresql.manager import PostgresContext, PostgresReplicaManager, make_replica_factory
 from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeContext
+from hasys.reconciler.upgrades.wiring import start_package_services
 from hasys.resources.postgresql.kind_registration import GET_REPLICA
 
 
@@ -16,6 +17,7 @@ async def wire(agent: Components) -> None:
     async def set_standalone(name: str, group: str, standalone: bool) -> bool:
         return not agent.has_tiebreaker or await agent.standalone_flag.set(name, group, standalone)
 
+    start_package_services(agent)
     config, guard = agent.config, agent.guard
     two_nodes = TwoNodeContext(
         config.data_dir,

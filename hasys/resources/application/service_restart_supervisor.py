@@ -24,6 +24,7 @@ from hasys.v1 import objects_pb2
 
 if TYPE_CHECKING:
     from hasys.resources.application.migration import Migrator, Move
+    from hasys.resources.kind_registration import StartGate
 
 MIN_WORKER_PAUSE_SECONDS = 1.0
 STABLE_RUN_SECONDS = 60.0
@@ -96,6 +97,7 @@ class SupervisedDriver(Driver):
         *,
         is_worker: bool = False,
         is_success_final: bool = False,
+        gate: StartGate | None = None,
     ) -> None:
         """Create the driver. A worker that exits with status 0 has not failed, and runs again after the backoff.
 
@@ -104,6 +106,9 @@ class SupervisedDriver(Driver):
         super().__init__(context)
         self._is_worker, self._is_success_final = is_worker, is_success_final
         self.migrator = migrator
+        self._gate = gate
+        self._script_problem = ""
+        """Why a package's script could not migrate the data at this start."""
         self._service = service
         self._service.on_change = self._update_condition_from_status
         self._service.on_progress = self.report_progress
@@ -186,6 +191,8 @@ class SupervisedDriver(Driver):
         elif running and await self._service.has_unfinished_start():
             running = False  # If it counted as running, its monitors would restart it in the middle of a recovery.
         self._has_run = True
+        if self._gate and not running:
+            await self._gate.admit(self)
         while True:
             try:
                 result = await (self._watch_until_exit() if running else self._start_and_watch())
@@ -201,6 +208,9 @@ class SupervisedDriver(Driver):
                 return
             if explain_deferral(self, result):
                 running = await self._wait_if_deferred(result)
+                continue
+            if await self._finish_upgrade(has_failed=True):  # The service may have been waiting for its migration.
+                running = False
                 continue
             if result.stopped_with:
                 await self._wait_for_dependencies(result.stopped_with)
@@ -222,6 +232,16 @@ class SupervisedDriver(Driver):
             self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
             running = await self._wait_if_deferred(result)
+
+    async def _finish_upgrade(self, *, has_failed: bool) -> bool:
+        """Run the package scripts that have waited for this start, and return whether there were any."""
+        problem = await self._gate.finish(self, has_failed=has_failed) if self._gate else None
+        if problem is not None:
+            self._script_problem = problem
+        return problem is not None
+
+    async def wait_for_repair(self) -> bool:
+        return self._gate is not None and await self._gate.wait_for_repair(self)
 
     async def _wait_for_dependencies(self, names: tuple[str, ...]) -> None:
         message = msg("application.stopped_with", "restarting together with {names}", names=", ".join(names))
@@ -266,6 +286,8 @@ class SupervisedDriver(Driver):
         self._service.started_at = anyio.current_time()
         try:
             await self._service.start()
+            if await self._finish_upgrade(has_failed=False):
+                await self._service.start()  # A script may have left it stopped.
         except StartFailed as e:
             return ServiceExit(str(e), e.code)
         except PermanentError:
@@ -291,8 +313,9 @@ class SupervisedDriver(Driver):
     def _update_condition_from_status(self) -> None:
         """Update the condition from the status that the service reports."""
         status = self._service.status
-        message = join_texts("; ", filter(None, (status.message, self._escaped if self._start_time_passed else "")))
-        self.set_state(status.state if self._start_time_passed else State.STARTING, message, degraded=status.degraded)
+        parts = self._script_problem, status.message, self._escaped if self._start_time_passed else ""
+        state = status.state if self._start_time_passed else State.STARTING
+        self.set_state(state, join_texts("; ", filter(None, parts)), degraded=status.degraded or bool(parts[0]))
 
     async def _report_escaped_processes(self) -> None:
         """Report in advance any process that a fence could not kill."""

@@ -13,6 +13,7 @@ from hasys.resources.kind_registration import (
 )
 from hasys.resources.postgresql.drill_clone import DrillClone
 from hasys.resources.postgresql.driver import PostgreSQLDriver, ReplicaHandle
+from hasys.resources.postgresql.role_comment import RoleComment
 from hasys.v1 import objects_pb2 as pb
 
 GET_REPLICA: ServiceKey[Callable[[pb.PostgreSQL], ReplicaHandle]] = ServiceKey()
@@ -59,6 +60,7 @@ POSTGRESQL = Implementation(
         context, resource.spec, factory.build_service_paths(context), factory.services[GET_REPLICA](resource)
     ),
     requirements=_requirements,
+    open_comment=lambda resource: RoleComment(resource.spec.cluster),
     create_drill_driver=lambda resource, context, sandbox: SupervisedDriver(
         context, DrillClone(sandbox.paths, resource.spec.cluster), resource.spec.restart
     ),

@@ -31,6 +31,7 @@ from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, sig
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
+from hasys.resources.kind_registration import StartGate
 from hasys.resources.systemd_unit import dependencies, job_progress, start_blocker, unit_checks_and_drop_in
 from hasys.resources.systemd_unit.systemctl import (
     QUERY_TIMEOUT_SECONDS,
@@ -59,6 +60,7 @@ def create_systemd_unit_driver(
     cgroup_root: Path,
     systemctl: Systemctl,
     last_node: str = "",
+    gate: StartGate | None = None,
 ) -> SupervisedDriver:
     """Return the driver for a SystemdUnit.
 
@@ -72,7 +74,9 @@ def create_systemd_unit_driver(
     has_moved = last_node not in ("", context.instance.node)
     service = SystemdService(paths, spec, cgroup_root, systemctl, context, has_moved=has_moved)
     is_worker, is_success_final = spec.on_success == spec.Repeat, spec.on_success == spec.GiveUp
-    return SupervisedDriver(context, service, spec.restart, is_worker=is_worker, is_success_final=is_success_final)
+    return SupervisedDriver(
+        context, service, spec.restart, is_worker=is_worker, is_success_final=is_success_final, gate=gate
+    )
 
 
 class SystemdService(Service):

@@ -14,6 +14,7 @@ from hasys.features.drills.agent.scheduler import DrillScheduler, ProofDriller
 from hasys.reconciler.components import Components
 from hasys.reconciler.kind_loader import Drills, KindLoader
 from hasys.reconciler.replicas.interfaces import DATABASE_REPLICAS, DIRECTORY_REPLICAS
+from hasys.resources.kind_registration import START_GATE
 from hasys.util.features import missing_feature
 from hasys.v1 import objects_pb2 as pb
 
@@ -35,6 +36,7 @@ class DrillService(Drills):
             self._load_backups,
             lambda directories: services[DIRECTORY_REPLICAS].clone_for_drill(directories),
         )
+        self._coordinator.explain_postponed = self._explain_postponed
         self._proofs = ProofDriller(node, cache, self._coordinator.run, agent.store.report)
         self._inspections = Inspections(
             node, cache, self._coordinator, self._proofs, agent.store.report, agent.tasks, config.run_dir
@@ -67,6 +69,10 @@ class DrillService(Drills):
     async def run_requested(self, groups: Sequence[str], timeout: float, from_backup: bool) -> pb.DrillReport:
         await self._kinds.prepare_request()
         return await self._proofs.run_requested(groups, timeout, from_backup)
+
+    async def _explain_postponed(self, group: str) -> str:
+        gate = self._agent.services.get(START_GATE)
+        return await gate.explain_postponed(group) if gate else ""
 
     async def _load_backups(self) -> FindSnapshot:
         with anyio.CancelScope(shield=True):  # An aborted drill must not leave the service half loaded.

@@ -125,6 +125,8 @@ class DrillCoordinator:
         )
         self._load_backups = load_backups
         self._lock = anyio.Lock()
+        self.explain_postponed: Callable[[str], Awaitable[str]] | None = None
+        """Returns why a group's packages on this node do not suit its data yet. A drill runs no package script."""
         self._running: Drill | None = None
         self._ready = anyio.Event()
         self.progress = 0
@@ -201,6 +203,9 @@ class DrillCoordinator:
             self._running = drill
             try:
                 with drill.scope:
+                    for group in () if from_backup or drill.options.keep_seconds else groups:
+                        if self.explain_postponed and (reason := await self.explain_postponed(group)):
+                            raise Refused(reason)
                     result = await self._run_with_timeout(drill, timeout)
             except anyio.BrokenResourceError as e:
                 raise DrillInconclusive(drill.abort_reason or self._interrupted_message) from e

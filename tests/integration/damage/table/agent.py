@@ -46,6 +46,7 @@ from hasys.resources.postgresql.restore.stamp import read_stamp, write_stamp
 from hasys.resources.postgresql.upgrade import marker as upgrade_marker
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.resources.scheduled_jobs.conffiles import Conffiles
+from hasys.resources.systemd_unit.upgrades import notes
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.damage.places import postgres_cluster
@@ -112,6 +113,11 @@ def _prepare_software_digests(root: Path) -> Specimen:
         return Outcome.UNAFFECTED if is_intact else Outcome.REDONE
 
     return Specimen(path, older, read)
+
+
+def _write_package_notes(root: Path, version: int) -> None:
+    with notes.editing(root / "data", "1") as own:
+        own.downgraded = {"ledger": str(version)}
 
 
 def _leftovers(root: Path) -> list[bool]:
@@ -273,6 +279,12 @@ FILES = [
         ("comparison/software/digests.py:_save",),
         _prepare_software_digests,
         dict.fromkeys(Damage, Outcome.REDONE),
+    ),
+    *record_files(
+        "data/packages/1.json",
+        ("resources/systemd_unit/upgrades/notes.py:editing",),
+        _write_package_notes,
+        lambda root: notes.read(root / "data", "1"),
     ),
     *record_files(
         "data/ocf-started.json",

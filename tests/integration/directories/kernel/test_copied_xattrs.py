@@ -11,6 +11,7 @@ import pytest
 from hasys.directories.storage import standby_read_only_mount
 from hasys.directories.storage.local_replica import mark_replica_unmanaged
 from hasys.model.in_sync_set import CopySet
+from hasys.resources.systemd_unit.upgrades import record
 from tests.proofs import proves
 from tests.support.directories.environment import GROUP, create_environment
 
@@ -42,3 +43,17 @@ def test_files_copied_while_the_group_was_deleted_are_replicated(tmp_path: Path)
         n2.start()
         n1.promote()
         assert {"again/deep/file", "tree/deep/file"} <= env.assert_identical().keys()
+
+
+def test_record_of_package_versions_reaches_a_replica_that_was_off(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        n2.stop()
+        os.setxattr(n1.path, record.ATTRIBUTE, b"versions")
+        env.wait_in_sync(n1)
+        n2.start()
+        env.wait_in_sync(n1, n2)
+        env.assert_identical()
+        assert os.getxattr(n2.path, record.ATTRIBUTE) == b"versions"

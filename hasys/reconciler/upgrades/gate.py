@@ -1,0 +1,197 @@
+"""Let the units of a group start only with packages that suit its data, and run their postponed scripts."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+
+import anyio
+from anyio import to_thread
+
+from hasys.api.schema.kinds import Ref
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import join_texts, msg
+from hasys.model.errors import HasysError
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.upgrades import requests
+from hasys.reconciler.upgrades.requests import Outcome, Request
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.driver import Driver, PermanentError, State
+from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope
+from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
+from hasys.util.package_holds import PackageHolds
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+MEASURE_TIMEOUT_SECONDS = 30.0
+PROGRESS_SECONDS = 3.0
+REPAIR_POLL_SECONDS = 2.0
+REFUSAL_SECONDS = 5.0
+"""How long a refusal answers for the group's other units, which start at the same moment."""
+
+
+@dataclass(slots=True)
+class _Start:
+    """The start of a group on this node in one epoch."""
+
+    epoch: int
+    lock: anyio.Lock = field(default_factory=anyio.Lock)
+    is_pending: bool = False
+    """Whether scripts must run once the units are launched."""
+    has_failed: bool = False
+    """Whether a script has failed. Only another start repeats it."""
+    refusal: str = ""
+    refused_until: float = 0.0
+
+
+class PackageGate:
+    """Implements :class:`hasys.resources.kind_registration.StartGate` for all groups."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        cache: ObjectCache,
+        record_event: Callable[[str, Ref, int, str], None],
+        run_job: Callable[[NodeConfig, Request], Awaitable[Outcome]] = requests.run_job,
+    ) -> None:
+        self._config, self._cache, self._record_event, self._run_job = config, cache, record_event, run_job
+        self._records, self._holds = RuntimeRecords(config.run_dir / "resources"), PackageHolds(config.run_dir)
+        self._starts: dict[str, _Start] = {}
+        self._threads = anyio.CapacityLimiter(4)  # A disk that hangs must not use up the threads of the drivers.
+
+    def find_scope(self, name: str) -> Scope | None:
+        return find_scope(
+            self._config.name, self._cache.groups.get(name, pb.Group()), self._cache.resources(name).values()
+        )
+
+    async def measure(self, scope: Scope, *, is_standby: bool = False) -> Gap | None:
+        """Return None if the versions cannot be read, as while the database that has them is not running."""
+        with anyio.move_on_after(MEASURE_TIMEOUT_SECONDS):
+            try:
+                tracker = Tracker(self._config.data_dir, scope)
+                measure = tracker.measure_on_standby if is_standby else tracker.measure
+                return await to_thread.run_sync(measure, abandon_on_cancel=True, limiter=self._threads)
+            except (HasysError, OSError) as error:
+                log.info("%s: cannot read the package versions of the data: %s", scope.name, error)
+        return None
+
+    async def request(self, request: Request) -> Outcome:
+        """Run the job, and record what it has changed."""
+        outcome = await self._run_job(self._config, request)
+        if outcome.changes:
+            self.report("PackagesUpdated", request.group, join_texts("; ", outcome.changes))
+        return outcome
+
+    def report(self, reason: str, group: str, cause: str) -> None:
+        epoch = self._cache.groups.get(group, pb.Group()).status.assignment.epoch
+        self._record_event(reason, Ref("Group", "", group), epoch, cause)
+
+    async def explain_postponed(self, group: str) -> str:
+        """Return why a test of the group on this node would not show what a failover does, or ""."""
+        gap = await self.measure(scope, is_standby=True) if (scope := self.find_scope(group)) else None
+        if gap is None or not (names := [*gap.ahead, *gap.too_old]):
+            return ""
+        return msg(
+            "upgrades.drill_inconclusive",
+            "{node} has another version of {names} than the data of {group}; test again after the upgrade",
+            group=group,
+            names=", ".join(names[:4]),
+            node=self._config.name,
+        )
+
+    async def admit(self, driver: Driver) -> None:
+        group = driver.context.instance.group
+        if (scope := self.find_scope(group)) is None:
+            return
+        start = self._get_start(group, driver.context.instance.epoch)
+        if (gap := await self.measure(scope)) is None or not (gap.too_old or gap.ahead):
+            start.refusal = ""
+            return
+        async with start.lock:
+            gap = await self.measure(scope) or gap  # Another unit may have been first.
+            if gap.too_old or (gap.ahead and not start.is_pending):
+                await self._request_admission(driver, scope, start)
+                start.is_pending = bool((await self.measure(scope) or gap).ahead)
+
+    async def _request_admission(self, driver: Driver, scope: Scope, start: _Start) -> None:
+        if anyio.current_time() >= start.refused_until:
+            # If the new version has failed elsewhere, this node has the only one that is known to work.
+            may_install = not scope.group.status.failures.keys() - {self._config.name}
+            message = msg("upgrades.admitting", "bringing the packages and the data to the same version")
+            start.refusal = (
+                await self._wait(driver, Request(requests.ADMIT, scope.name, may_install), message)
+            ).problem
+            start.refused_until = anyio.current_time() + REFUSAL_SECONDS if start.refusal else 0.0
+        if start.refusal:
+            raise PermanentError(start.refusal)
+
+    async def finish(self, driver: Driver, *, has_failed: bool) -> str | None:
+        group = driver.context.instance.group
+        start = self._starts.get(group)
+        if start is None or not start.is_pending or (scope := self.find_scope(group)) is None:
+            return None
+        # A script may need every unit of the group. But a unit may also need the script, or it would not have failed.
+        if not has_failed and len(scope.list_started_units(self._records)) < len(scope.units):
+            return None
+        async with start.lock:
+            if not start.is_pending:
+                return ""
+            if self._holds.age() is not None:  # Clients must not wait for apt. check_running() follows up.
+                start.is_pending = False
+                return None
+            message = msg("upgrades.migrating", "running the postponed package scripts on the data")
+            return self._conclude(group, start, await self._wait(driver, Request(requests.MIGRATE, group), message))
+
+    async def check_running(self, scope: Scope) -> None:
+        """Run the scripts that the start has left, because apt was running or the agent was restarted."""
+        start = self._get_start(scope.name, scope.group.status.assignment.epoch)
+        async with start.lock:
+            gap = None if start.has_failed else await self.measure(scope)
+            if gap and any(gap.installed[name].is_complete for name in gap.ahead) and self._holds.age() is None:
+                start.is_pending = False
+                self._conclude(scope.name, start, await self.request(Request(requests.MIGRATE, scope.name)))
+
+    async def wait_for_repair(self, driver: Driver) -> bool:
+        group = driver.context.instance.group
+        start, permission = self._starts.get(group), requests.permission_file(self._config, group)
+        if start is None or not start.refusal:
+            return False
+        while start.refusal and not permission.exists():
+            await anyio.sleep(REPAIR_POLL_SECONDS)
+            scope = self.find_scope(group)
+            is_refused = requests.refusal_file(self._config, group).exists()
+            gap = await self.measure(scope) if scope and is_refused and self._holds.age() is None else None
+            if gap and not gap.too_old:
+                requests.refusal_file(self._config, group).unlink(missing_ok=True)
+                start.refusal = ""
+        start.refused_until = 0.0
+        return True
+
+    def _get_start(self, group: str, epoch: int) -> _Start:
+        if group not in self._starts or self._starts[group].epoch != epoch:
+            self._starts[group] = _Start(epoch)
+        return self._starts[group]
+
+    def _conclude(self, group: str, start: _Start, outcome: Outcome) -> str:
+        start.is_pending, start.has_failed = False, bool(outcome.problem)
+        if outcome.problem:
+            self.report("PackageUpdateFailed", group, outcome.problem)
+        return outcome.problem
+
+    async def _wait(self, driver: Driver, request: Request, message: str) -> Outcome:
+        """Run the job, and keep the start from timing out meanwhile."""
+
+        async def show_progress() -> None:
+            while True:
+                driver.report_progress(message)
+                await anyio.sleep(PROGRESS_SECONDS)
+
+        driver.set_state(State.STARTING, message)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(show_progress)
+            outcome = await self.request(request)
+            tasks.cancel_scope.cancel()
+        driver.set_state(State.STARTING)
+        return outcome

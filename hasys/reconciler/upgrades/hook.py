@@ -1,0 +1,120 @@
+"""The part of the package hook that concerns the versions of the groups' data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError
+from hasys.model.package_versions import compare_versions
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.systemd_unit.upgrades import packages
+from hasys.resources.systemd_unit.upgrades.scope import Scope, list_scopes
+from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
+from hasys.resources.systemd_unit.upgrades.tracker import Tracker
+from hasys.resources.systemd_unit.upgrades.versions import Installed
+
+
+class VersionHook:
+    """One call of the hook. Its methods may raise ``OSError``."""
+
+    def __init__(self, config: NodeConfig, on_message: Callable[[str], None]) -> None:
+        self._config, self._on_message = config, on_message
+        self._scopes = list_scopes(config.name, persistent_object_cache.read_objects(config))
+        records = RuntimeRecords(config.run_dir / "resources")
+        self._started = {scope.name: scope.list_started_units(records) for scope in self._scopes}
+        self._installed = packages.read_installed() if self._scopes else {}
+        self._packages = {scope.name: packages.find_packages(scope, self._installed) for scope in self._scopes}
+
+    def observe(self, *, begins_run: bool) -> None:
+        """Record the present versions. At the beginning of a run, this precedes every script that could migrate."""
+        for scope in self._scopes:
+            with self._tracking(scope) as tracker:
+                installed = {name: self._installed[name] for name in self._packages[scope.name]}
+                tracker.observe(installed, has_data=bool(self._started[scope.name]), begins_run=begins_run)
+
+    def finish(self, name: str) -> None:
+        """Record that the script of a package has succeeded. dpkg may go on for minutes before it ends its run."""
+        for scope in self._find_scopes(name):
+            if self._started[scope.name]:
+                with self._tracking(scope) as tracker:
+                    tracker.finish(name, self._installed[name].version)
+
+    def wrap_scripts(self, pid: int, on_success: Callable[[str], str], translate: Callable[[str], str]) -> None:
+        """Wrap the scripts of the upgrades that this dpkg will configure.
+
+        ``on_success`` returns the shell command that calls :meth:`finish` for a package.
+        """
+        upgrades = {
+            name: script
+            for name, package in self._list_unfinished().items()
+            if (script := packages.find_script(name, package))
+        }
+        if not upgrades:
+            return
+        wrappers = Wrappers(self._config.run_dir)
+        wrappers.open(pid, [unit for units in self._started.values() for unit in units])
+        for name, script in upgrades.items():
+            scopes = self._find_scopes(name)
+            if active := next((scope for scope in scopes if self._started[scope.name]), None):
+                wrapper = wrappers.write_with_data(script, self._find_previous(active, name), on_success(name))
+            else:
+                note = msg(
+                    "package_hook.script_incomplete",
+                    "the script of {package} could not finish without the data of {group}. That is expected on a "
+                    "Standby: the migration runs on the first Active that has this version",
+                    package=name,
+                    group=scopes[0].name,
+                )
+                sockets = (path for scope in scopes for db in scope.databases for path in db.list_socket_directories())
+                mount_points = (path for scope in scopes for path in scope.mount_points)
+                hidden = (*sockets, *map(str, packages.list_database_upgrades(name)))
+                wrapper = wrappers.write_without_data(script, mount_points, hidden, translate(note))
+            wrappers.cover(script, wrapper)
+
+    def advise_on_unwrapped(self) -> None:
+        """``dpkg -i`` unpacks and configures in one run, so the hook had no script to wrap."""
+        for name in self._list_unfinished():
+            if not any(self._started[scope.name] for scope in self._find_scopes(name)):
+                self._on_message(
+                    msg(
+                        "package_hook.configure_again",
+                        "if {package} has failed because its data is on the Active, run 'dpkg --configure -a'",
+                        package=name,
+                    )
+                )
+
+    def _list_unfinished(self) -> Mapping[str, Installed]:
+        own = {name: self._installed[name] for names in self._packages.values() for name in names}
+        return {name: package for name, package in own.items() if package.configured and not package.is_complete}
+
+    def _find_scopes(self, name: str) -> list[Scope]:
+        return [scope for scope in self._scopes if name in self._packages[scope.name]]
+
+    def _find_previous(self, scope: Scope, name: str) -> str:
+        """Return the version of the data, which dpkg does not know if the data was last migrated on another node."""
+        with self._tracking(scope) as tracker:
+            data, package = tracker.measure().data.get(name), self._installed[name]
+            if data and all(
+                compare_versions(old, package.version) <= 0 for old in (data.configured, package.configured)
+            ):
+                return data.configured
+        return ""
+
+    @contextmanager
+    def _tracking(self, scope: Scope) -> Iterator[Tracker]:
+        try:
+            yield Tracker(self._config.data_dir, scope)
+        except (HasysError, OSError) as error:
+            self._on_message(
+                msg(
+                    "package_hook.not_recorded",
+                    "cannot record the package versions of {group} with its data ({error}); upgrade its other nodes "
+                    "before the next failover",
+                    group=scope.name,
+                    error=error,
+                )
+            )

@@ -1,0 +1,96 @@
+"""Change this node's packages, holds and pins with apt or dnf."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from hasys.comparison.pins import APT_PREFERENCES, SEPARATOR
+from hasys.resources.systemd_unit.upgrades import packages
+from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE
+from hasys.util import commands
+from hasys.util.files import PUBLIC_MODE, replace_file
+from hasys.util.install_hints import install_command
+
+LOCK_TIMEOUT_SECONDS = 600
+TAKEOVER_SCRIPT_SECONDS = 60
+"""How long clients wait for a script that runs without the data."""
+_APT = (
+    "apt-get", "--yes", "--quiet", "-oAcquire::Retries=0", "-oAcquire::http::Timeout=15",
+    "-oAcquire::https::Timeout=15", f"-oDPkg::Lock::Timeout={LOCK_TIMEOUT_SECONDS}", "-oDpkg::Use-Pty=false",
+    "-oDpkg::Options::=--force-confold",
+)  # fmt: skip
+_NAME, _VERSION = re.compile(r"[A-Za-z0-9][\w+.-]*"), re.compile(r"[0-9A-Za-z][\w+.:~^-]*")
+
+
+def environment() -> dict[str, str]:
+    """Return an environment in which packages ask nothing, and restart no other service."""
+    quiet = {"DEBIAN_FRONTEND": "noninteractive", "UCF_FORCE_CONFFOLD": "1", "NEEDRESTART_SUSPEND": "1"}
+    return {**commands.untranslated_environment(), **quiet, "APT_LISTCHANGES_FRONTEND": "none"}
+
+
+def format_command(versions: Mapping[str, str]) -> str:
+    """Return the command with which an administrator installs these versions."""
+    return install_command(*_select(versions))
+
+
+def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool) -> None:
+    """Try to install these versions from this node's repositories. The caller checks the result.
+
+    A takeover also accepts later versions, because a repository may keep only its latest one.
+    """
+    if not all(_NAME.fullmatch(name) and _VERSION.fullmatch(version) for name, version in versions.items()):
+        return
+    extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
+    if packages.uses_dpkg():
+        command = [
+            *_APT,
+            "install",
+            "--no-remove",
+            "--only-upgrade",
+            *["--allow-change-held-packages"] * overrides_holds,
+        ]
+        if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
+            _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
+        if _run(*command, *_select(versions), **extra):
+            return
+        _run(*_APT, "update")
+    else:
+        command = ["dnf", "--assumeyes", "--refresh", *["--disableplugin=versionlock"] * overrides_holds, "upgrade"]
+    if not _run(*command, *_select(versions), **extra) and is_takeover:
+        _run(*command, *versions, **extra)
+
+
+def set_hold(name: str, *, is_held: bool) -> bool:
+    """Return whether the change has succeeded."""
+    return bool(_NAME.fullmatch(name)) and _run("apt-mark", "hold" if is_held else "unhold", name)
+
+
+def set_pins(name: str, pins: str, *, replaces: bool) -> bool:
+    """Set the pins that hasys keeps for a package, in the form of the comparison. Return whether that has succeeded."""
+    entries = [entry for entry in pins.split(SEPARATOR) if entry]
+    if not (_NAME.fullmatch(name) and pins.isprintable()):
+        return False
+    if not packages.uses_dpkg():
+        is_cleared = not replaces or _run("dnf", "versionlock", "delete", name)
+        return is_cleared and all(_run("dnf", "versionlock", "add", "--raw", "--", entry) for entry in entries)
+    file = Path(f"{APT_PREFERENCES}.d", f"hasys-{name.replace('+', '_')}.pref")  # apt ignores a name with a plus sign.
+    stanzas = (
+        f"Explanation: Copied from the Active by hasys.\nPackage: {name}\nPin: {pin}\nPin-Priority: {priority}\n"
+        for pin, _, priority in (entry.rpartition(" ") for entry in entries)
+    )
+    if entries:
+        replace_file(file, "\n".join(stanzas).encode(), PUBLIC_MODE)
+    else:
+        file.unlink(missing_ok=True)
+    return True
+
+
+def _select(versions: Mapping[str, str]) -> list[str]:
+    return [f"{name}{'=' if packages.uses_dpkg() else '-'}{version}" for name, version in versions.items()]
+
+
+def _run(*argv: str, **variables: str) -> bool:
+    options = commands.Options(environment={**environment(), **variables}, capture=False)
+    return not commands.run(argv, timeout=commands.UNTIL_STALLED, check=False, **options).status

@@ -1,0 +1,274 @@
+"""The program that changes this node's packages or runs their postponed scripts, on behalf of the agent."""
+
+from __future__ import annotations
+
+import argparse
+import fcntl
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from hasys.config import NodeConfig
+from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import join_texts, msg
+from hasys.model.errors import HasysError, Refused
+from hasys.model.package_versions import compare_versions
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.host.package_upgrades import PackageUpgrade
+from hasys.reconciler.upgrades import installer, requests
+from hasys.reconciler.upgrades.requests import Outcome, Refusal, Request, Restriction
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.systemd_unit.upgrades import notes, packages
+from hasys.resources.systemd_unit.upgrades.scope import Scope, list_scopes
+from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
+from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
+from hasys.resources.systemd_unit.upgrades.versions import Installed
+from hasys.util import commands, dataclass_json, systemd
+from hasys.util.files import read_or_empty, replace_file
+from hasys.util.waiting import wait_until
+from hasys.v1 import objects_pb2 as pb
+
+_START_TIMEOUT_SECONDS = 600.0
+
+
+class Job:
+    """One request. Its methods raise ``Refused`` and ``OSError``."""
+
+    def __init__(self, config: NodeConfig, request: Request) -> None:
+        self._config, self._request = config, request
+        objects = persistent_object_cache.read_objects(config)
+        self._scopes = {scope.name: scope for scope in list_scopes(config.name, objects)}
+        group = next((obj.group for obj in objects if obj.group.metadata.name == request.group), pb.Group())
+        self._uid = group.metadata.uid or request.group
+        self._records = RuntimeRecords(config.run_dir / "resources")
+        self.changes: list[str] = []
+
+    def run(self) -> None:
+        request = self._request
+        if request.action == requests.FOLLOW:
+            self._follow(request.versions)
+        elif request.action == requests.RESTRICT:
+            self._restrict(request.restrictions)
+        elif scope := self._scopes.get(request.group):
+            tracker = Tracker(self._config.data_dir, scope)
+            (self._admit if request.action == requests.ADMIT else self._migrate)(tracker)
+
+    # ------------------------------------------------------------------------------------------------ on the Active
+
+    def _admit(self, tracker: Tracker) -> None:
+        """Make sure that no package is too old for the data, and record the newer ones before they start."""
+        group, gap = self._request.group, tracker.measure()
+        refusal, permission = (find(self._config, group) for find in (requests.refusal_file, requests.permission_file))
+        is_allowed = read_or_empty(permission) == _encode_refusal(gap)
+        permission.unlink(missing_ok=True)
+        if gap.too_old and is_allowed:
+            tracker.lower(gap.too_old)
+            self.changes.append(
+                msg(
+                    "upgrades.downgrade_allowed",
+                    "an operator let older packages run on data that has been used with {packages}",
+                    packages=_list(gap.too_old),
+                )
+            )
+        elif gap.too_old and self._request.may_install and not self._find_downgraded(gap.too_old):
+            self._install(gap.too_old, overrides_holds=True, is_takeover=True)
+        if (gap := tracker.measure()).too_old:
+            replace_file(refusal, _encode_refusal(gap), durable=False)
+            raise Refused(
+                msg(
+                    "upgrades.too_old",
+                    "the data has been used with {packages}, and {node} has an older version. On {node}, run "
+                    "'{command}', or run 'hasys data downgrade {group}' to start the older version anyway",
+                    packages=_list(gap.too_old),
+                    node=self._config.name,
+                    command=installer.format_command(gap.too_old),
+                    group=group,
+                )
+            )
+        refusal.unlink(missing_ok=True)
+        tracker.observe(_read_packages(tracker.scope), has_data=True)
+
+    def _migrate(self, tracker: Tracker) -> None:
+        """Run the scripts that were postponed while this node was a Standby."""
+        scope = tracker.scope
+        wait_until(partial(self._have_units_settled, scope), _START_TIMEOUT_SECONDS, 0.5)
+        with self._acting_as_dpkg():
+            if not (units := scope.list_started_units(self._records)):
+                return  # The group has left this node.
+            installed = _read_packages(scope)
+            tracker.observe(installed, has_data=True)
+            gap, wrappers = tracker.measure(), Wrappers(self._config.run_dir)
+            if packages.uses_dpkg() and wrappers.close():
+                wrappers.open(os.getpid(), units)
+            for name, package in installed.items():
+                if name in gap.ahead and package.is_complete:  # Otherwise dpkg has yet to run the script.
+                    if script := packages.find_script(name, package):
+                        self._run_script(name, package, wrappers.write_with_data(script, gap.data[name].configured))
+                    tracker.finish(name, package.version)
+        if self.changes:  # A script may have activated the triggers of other packages.
+            options = commands.Options(environment=installer.environment(), capture=False)
+            commands.run(
+                ["dpkg", "--triggers-only", "--pending"], timeout=commands.UNTIL_STALLED, check=False, **options
+            )
+
+    def _have_units_settled(self, scope: Scope) -> bool:
+        states = (systemd.show(unit, "ActiveState")["ActiveState"] for unit in scope.list_started_units(self._records))
+        return "activating" not in states
+
+    def _run_script(self, name: str, package: Installed, wrapper: Path) -> None:
+        """Call the script with the variables that dpkg(1) defines for it."""
+        version = "".join(dpkg.version for dpkg in packages.read_installed(["dpkg"]).values())
+        variables = {
+            "DPKG_MAINTSCRIPT_PACKAGE": name, "DPKG_MAINTSCRIPT_ARCH": package.architecture,
+            "DPKG_MAINTSCRIPT_NAME": "postinst", "DPKG_MAINTSCRIPT_PACKAGE_REFCOUNT": "1", "DPKG_ROOT": "",
+            "DPKG_ADMINDIR": str(packages.DPKG_DIR), "DPKG_RUNNING_VERSION": version,
+        }  # fmt: skip
+        options = commands.Options(environment={**installer.environment(), **variables}, capture=False, cwd="/")
+        listed = _list({name: package.version})
+        if commands.run([wrapper, "configure"], timeout=commands.UNTIL_STALLED, check=False, **options).status:
+            raise Refused(
+                msg(
+                    "upgrades.script_failed",
+                    "the script of {packages} has failed, so the data may not be migrated; see '{command}' on {node}, "
+                    "and run 'hasys restart {group}' to repeat it",
+                    packages=listed,
+                    command=requests.LOG_COMMAND,
+                    node=self._config.name,
+                    group=self._request.group,
+                )
+            )
+        self.changes.append(msg("upgrades.script_ran", "ran the postponed script of {packages}", packages=listed))
+
+    @contextmanager
+    def _acting_as_dpkg(self) -> Iterator[None]:
+        """Exclude package managers, and let scripts stop and start the group's units."""
+        if not packages.uses_dpkg():
+            yield
+            return
+        with (packages.DPKG_DIR / "lock-frontend").open("a") as lock:
+            fcntl.lockf(lock, fcntl.LOCK_EX)
+            upgrade = PackageUpgrade(self._config, print)
+            upgrade.begin([os.getpid()])
+            try:
+                yield
+            finally:
+                Wrappers(self._config.run_dir).close([os.getpid()])
+                upgrade.end([os.getpid()])
+
+    # ------------------------------------------------------------------------------------------------ on a Standby
+
+    def _follow(self, versions: Mapping[str, str]) -> None:
+        """Install the versions of the Active, except where an administrator has decided otherwise."""
+        running = (scope for scope in self._scopes.values() if scope.list_started_units(self._records))
+        if in_use := versions.keys() & {name for scope in running for name in _read_packages(scope)}:
+            raise Refused(
+                msg(
+                    "upgrades.in_use",
+                    "the Active has {packages}, but another group runs the older version here; upgrade it yourself",
+                    packages=_list({name: versions[name] for name in sorted(in_use)}),
+                )
+            )
+        held = {name for name, package in packages.read_installed(versions).items() if package.is_held}
+        kept = self._find_downgraded(versions) | held - set(notes.read(self._config.data_dir, self._uid).copied_holds)
+        if wanted := {name: version for name, version in versions.items() if name not in kept}:
+            self._install(wanted, overrides_holds=not held.isdisjoint(wanted), is_takeover=False)
+        if missing := _find_missing(versions):
+            raise Refused(
+                msg(
+                    "upgrades.not_followed",
+                    "{packages} of the Active could not be installed, or is held back here; see '{command}', or copy "
+                    "it with 'hasys doctor diff {group} --fix'",
+                    packages=_list(missing),
+                    command=requests.LOG_COMMAND,
+                    group=self._request.group,
+                )
+            )
+
+    def _restrict(self, restrictions: Mapping[str, Restriction]) -> None:
+        """Copy the holds and pins of the Active. Those that an administrator has set here are never changed."""
+        for name, package in packages.read_installed(restrictions).items():
+            wanted, own = restrictions[name], notes.read(self._config.data_dir, self._uid)
+            holds, pins, is_changed = set(own.copied_holds), set(own.copied_pins), False
+            if wanted.hold != package.is_held and (wanted.hold or name in holds):
+                _check_restricted(name, installer.set_hold(name, is_held=wanted.hold))
+                holds, is_changed = holds | {name} if wanted.hold else holds - {name}, True
+            if wanted.pins != wanted.own_pins and (name in pins or not wanted.own_pins):
+                _check_restricted(name, installer.set_pins(name, wanted.pins, replaces=bool(wanted.own_pins)))
+                pins, is_changed = pins | {name} if wanted.pins else pins - {name}, True
+            if is_changed:
+                with notes.editing(self._config.data_dir, self._uid) as own:
+                    own.copied_holds, own.copied_pins = tuple(sorted(holds)), tuple(sorted(pins))
+                self.changes.append(
+                    msg("upgrades.restricted", "{package} is now held and pinned as on the Active", package=name)
+                )
+
+    def _install(self, versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool) -> None:
+        before = packages.read_installed(versions)
+        installer.install(versions, overrides_holds=overrides_holds, is_takeover=is_takeover)
+        after = packages.read_installed(versions)
+        if changed := {name: new.version for name, new in after.items() if new.is_complete and new != before.get(name)}:
+            self.changes.append(msg("upgrades.installed", "installed {packages}", packages=_list(changed)))
+
+    def _find_downgraded(self, versions: Mapping[str, str]) -> set[str]:
+        """Return the packages that an administrator has taken back from these versions."""
+        rejected = notes.read(self._config.data_dir, self._uid).downgraded
+        return {name for name, version in versions.items() if rejected.get(name) == version}
+
+
+def _check_restricted(name: str, has_succeeded: bool) -> None:
+    if not has_succeeded:
+        raise Refused(
+            msg(
+                "upgrades.not_restricted",
+                "cannot hold and pin {package} as on the Active; see '{command}'",
+                package=name,
+                command=requests.LOG_COMMAND,
+            )
+        )
+
+
+def _read_packages(scope: Scope) -> dict[str, Installed]:
+    installed = packages.read_installed()
+    return {name: installed[name] for name in packages.find_packages(scope, installed)}
+
+
+def _find_missing(versions: Mapping[str, str]) -> dict[str, str]:
+    return {
+        name: versions[name]
+        for name, package in packages.read_installed(versions).items()
+        if not package.is_complete or compare_versions(package.version, versions[name]) < 0
+    }
+
+
+def _encode_refusal(gap: Gap) -> bytes:
+    return dataclass_json.encode(Refusal({name: gap.installed[name].version for name in gap.too_old}, gap.too_old))
+
+
+def _list(versions: Mapping[str, str]) -> str:
+    names = [f"{name} {version}" for name, version in versions.items()]
+    return join_texts(", ", [*names[:4], *["..."] * (len(names) > 4)])
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="Change packages for the agent. For internal use only.")
+    parser.add_argument("config", type=Path)
+    parser.add_argument("request", type=Path)
+    args = parser.parse_args()
+    job, problem = Job(load(args.config), dataclass_json.decode(Request, args.request.read_bytes())), ""
+    args.request.unlink()
+    try:
+        job.run()
+    except OSError as error:
+        problem = requests.describe_failure(error)
+    except HasysError as error:
+        problem = error.args[0]
+    outcome = dataclass_json.encode(Outcome(tuple(job.changes), problem))
+    replace_file(args.request.with_suffix(".outcome"), outcome, durable=False)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,91 @@
+"""What the agent asks of the package job (:mod:`.job`), and the files through which they and an operator talk."""
+
+from __future__ import annotations
+
+import secrets
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
+from hasys.util import async_commands, dataclass_json
+from hasys.util.files import read_or_empty, replace_file
+
+ADMIT, MIGRATE, FOLLOW, RESTRICT = "admit", "migrate", "follow", "restrict"
+LOG_NAME = "hasys-packages"
+LOG_COMMAND = f"journalctl -t {LOG_NAME}"
+JOB_TIMEOUT_SECONDS = 6 * 3600.0
+"""How long the agent waits for a job. The job itself continues."""
+_JOB_MODULE = "hasys.reconciler.upgrades.job"
+
+
+@dataclass(frozen=True, slots=True)
+class Restriction:
+    """The hold and the pins of a package on the Active and on this node, in the form of the comparison."""
+
+    hold: bool
+    pins: str
+    own_pins: str
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """A running agent may send this to the job of a later version of hasys."""
+
+    action: str
+    group: str
+    may_install: bool = True
+    versions: Mapping[str, str] = field(default_factory=dict)
+    restrictions: Mapping[str, Restriction] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    changes: tuple[str, ...] = ()
+    problem: str = ""
+
+
+def refusal_file(config: NodeConfig, group: str) -> Path:
+    """Return the file that says why a group does not start on this node."""
+    return config.run_dir / "packages" / f"{group}.refused"
+
+
+def permission_file(config: NodeConfig, group: str) -> Path:
+    """Return the file with which an operator allows the older packages. It is the renamed refusal."""
+    return config.run_dir / "packages" / f"{group}.allowed"
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    installed: Mapping[str, str]
+    needed: Mapping[str, str]
+
+
+async def run_job(config: NodeConfig, request: Request) -> Outcome:
+    """Run the job in a unit of its own, so that neither a cancellation nor the end of the agent interrupts dpkg."""
+    file = config.run_dir / "packages" / f"{secrets.token_hex(8)}.request"
+    reply = file.with_suffix(".outcome")
+    settings = (f"SyslogIdentifier={LOG_NAME}", "KillMode=process")
+    argv = ["systemd-run", "--quiet", "--collect", "--wait", f"--unit={LOG_NAME}-{file.stem}"]
+    argv += (f"--property={setting}" for setting in settings)
+    try:
+        file.parent.mkdir(mode=0o700, exist_ok=True)
+        replace_file(file, dataclass_json.encode(request), durable=False)
+        job = (sys.executable, "-P", "-m", _JOB_MODULE, config.path, file)
+        await async_commands.run([*argv, *job], timeout=JOB_TIMEOUT_SECONDS)
+        outcome: Outcome = dataclass_json.decode(Outcome, read_or_empty(reply))
+        reply.unlink()
+    except (OSError, dataclass_json.DecodeError) as error:
+        return Outcome(problem=describe_failure(error))
+    return outcome
+
+
+def describe_failure(error: Exception) -> str:
+    return msg(
+        "upgrades.job_failed",
+        "cannot check the packages against the data ({error}); see '{command}'",
+        error=error,
+        command=LOG_COMMAND,
+    )

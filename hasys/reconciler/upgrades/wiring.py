@@ -1,0 +1,16 @@
+"""Create the agent's package services for the kinds that run packaged programs."""
+
+from __future__ import annotations
+
+from hasys.reconciler.components import Components
+from hasys.reconciler.upgrades.follower import PackageFollower
+from hasys.reconciler.upgrades.gate import PackageGate
+from hasys.resources.kind_registration import START_GATE
+from hasys.util import systemd
+
+
+def start_package_services(agent: Components) -> None:
+    """Start them once. Their jobs need systemd."""
+    if systemd.is_running() and agent.services.get(START_GATE) is None:
+        agent.services[START_GATE] = gate = PackageGate(agent.config, agent.cache, agent.reporter.record_event)
+        agent.start(PackageFollower(agent.config, agent.cache, gate))

@@ -1,0 +1,51 @@
+"""What one node remembers about the packages of a group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.config.state import records
+from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
+from hasys.util import dataclass_json
+from hasys.util.files import ensure_private_directory, lock_directory
+
+_DIRECTORY = "packages"
+
+
+@dataclass(slots=True)
+class Notes:
+    """The field names are stored."""
+
+    seen: Mapping[str, Installed] = field(default_factory=dict)
+    """Each package as it was when the hook last ran."""
+    is_on_data: bool = False
+    """Whether the group ran here when the latest run of the package manager began."""
+    assumed: Mapping[str, DataVersion] = field(default_factory=dict)
+    """The version of the data for the packages that its record lacks, because no Active has changed them yet."""
+    downgraded: Mapping[str, str] = field(default_factory=dict)
+    """The version from which an administrator has downgraded each package here. hasys does not install it again."""
+    copied_holds: tuple[str, ...] = ()
+    copied_pins: tuple[str, ...] = ()
+
+
+def read(data_dir: Path, uid: str) -> Notes:
+    with suppress(records.Damaged):  # The record with the data has what safety depends on.
+        return records.read(data_dir / _DIRECTORY / f"{uid}.json", dataclass_json.parser(Notes)) or Notes()
+    return Notes()
+
+
+@contextmanager
+def editing(data_dir: Path, uid: str) -> Iterator[Notes]:
+    """Yield the notes under a lock, and save their changes even after an error. Raises ``OSError``."""
+    ensure_private_directory(data_dir / _DIRECTORY)
+    with lock_directory(data_dir / _DIRECTORY):
+        notes = read(data_dir, uid)
+        before = dataclass_json.encode(notes)
+        try:
+            yield notes
+        finally:
+            if (content := dataclass_json.encode(notes)) != before:
+                records.write(data_dir / _DIRECTORY / f"{uid}.json", content)

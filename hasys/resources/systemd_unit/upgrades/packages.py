@@ -1,0 +1,117 @@
+"""Ask dpkg or rpm about the packages that can migrate a group's data."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from hasys.resources.systemd_unit.upgrades.scope import Scope
+from hasys.resources.systemd_unit.upgrades.versions import Installed
+from hasys.util import commands
+from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
+
+DPKG_DIR = Path("/var/lib/dpkg")
+DBCONFIG_SETTINGS, DBCONFIG_SHARE = Path("/etc/dbconfig-common"), Path("/usr/share/dbconfig-common")
+_TIMEOUT_SECONDS = 20.0
+_DPKG_FORMAT = (
+    r"${Package}\t${Version}\t${Config-Version}\t${db:Status-Status}\t${db:Status-Want}\t${source:Package}\t"
+    r"${Architecture}\n"
+)
+_RPM_FORMAT = r"%{NAME}\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\t%{SOURCERPM}\t%{ARCH}\n"
+_COMPLETE_STATES = ("installed", "triggers-pending", "triggers-awaited")
+_UNIT_DIRECTORIES = ("/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system")
+_DATABASE_UNITS = {"mysql": ("mariadb", "mysql"), "pgsql": ("postgresql",)}
+"""For each type of server that dbconfig-common supports, the beginnings of its units' names."""
+_DBCONFIG_SETTING = re.compile(r"^dbc_(install|dbtype|basepath)=['\"]?([^'\"\n]*)", re.MULTILINE)
+_NO_SERVICE = re.compile(r"hasys(-.*)?|base-files|filesystem|systemd|.*-(doc|dev|devel|libs)|lib.*\d[a-z]?")
+"""The packages that own a unit or a directory of a group, or share a source with one, but never touch its data."""
+
+
+def uses_dpkg() -> bool:
+    return (DPKG_DIR / "status").exists()
+
+
+def read_installed(names: Collection[str] | None = None) -> dict[str, Installed]:
+    """Return those of the packages that are at least unpacked, by default all. Raises ``OSError``."""
+    if names is not None and not names:
+        return {}
+    found = {}
+    if uses_dpkg():
+        for row in _query("dpkg-query", "--show", f"--showformat={_DPKG_FORMAT}", "--", *(names or ())):
+            name, version, configured, state, selection, source, architecture = row.split("\t")
+            if state not in ("not-installed", "config-files"):
+                is_complete, is_held = state in _COMPLETE_STATES, selection == "hold"
+                configured = version if is_complete else configured
+                found[name] = Installed(version, configured, is_complete, is_held, source, architecture)
+        return found
+    for row in _query("rpm", "--query", f"--queryformat={_RPM_FORMAT}", *(("--", *names) if names else ("--all",))):
+        if len(fields := row.split("\t")) == 4:  # Other lines name a package that is not installed.
+            version, source = fields[1].removeprefix("0:"), fields[2].rsplit("-", 2)[0]
+            found[fields[0]] = Installed(version, version, source=source, architecture=fields[3])
+    return found
+
+
+def find_packages(scope: Scope, installed: Mapping[str, Installed]) -> list[str]:
+    """Return the group's packages in the order for their scripts, in which database servers come first.
+
+    These are the owners of its units and directories, the other parts of the same sources, and the applications for
+    which dbconfig-common maintains a database in the group. Libraries and interpreters do not migrate data.
+    """
+    paths = list(scope.mount_points)
+    for unit in scope.units.values():
+        names = {unit, re.sub(r"@[^.]{0,255}\.", "@.", unit)}
+        paths += (f"{directory}/{name}" for directory in _UNIT_DIRECTORIES for name in names)
+        paths.append(f"/etc/init.d/{unit.removesuffix('.service')}")
+    owners = (name for name in _find_owners(paths) if name in installed and not _NO_SERVICE.fullmatch(name))
+    sources = {installed[name].source for name in owners}
+    found = {name for name, package in installed.items() if package.source in sources}
+    found = {name for name in found if not _NO_SERVICE.fullmatch(name)} | (_find_clients(scope) & installed.keys())
+    servers = tuple(prefix for prefixes in _DATABASE_UNITS.values() for prefix in prefixes)
+    return sorted(found, key=lambda name: (not name.startswith(servers), name))
+
+
+def _find_owners(paths: Collection[str]) -> set[str]:
+    if not uses_dpkg():
+        return set(_query("rpm", "--query", r"--queryformat=%{NAME}\n", "--file", "--", *paths))
+    lines = _query("dpkg-query", "--search", "--", *(re.sub(r"[][*?\\]", r"\\\g<0>", path) for path in paths))
+    return {name.partition(":")[0] for line in lines for name in line.partition(": ")[0].split(", ")}
+
+
+def _find_clients(scope: Scope) -> set[str]:
+    units = scope.units.values()
+    types = {kind for kind, prefixes in _DATABASE_UNITS.items() if any(unit.startswith(prefixes) for unit in units)}
+    types.update("pgsql" for _ in scope.databases)
+    clients = set()
+    for file in DBCONFIG_SETTINGS.glob("*.conf"):
+        settings = dict(_DBCONFIG_SETTING.findall(read_or_empty(file, MAX_TEXT_BYTES).decode(errors="replace")))
+        is_in_directory = any(map(Path(settings.get("basepath", "")).is_relative_to, scope.mount_points))
+        if settings.get("install") == "true" and (settings.get("dbtype") in types or is_in_directory):
+            clients.add(file.stem.partition("_")[0])  # A package with several instances has a file for each.
+    return clients
+
+
+def find_script(name: str, package: Installed) -> Path | None:
+    """Return the script that configures a Debian package, if it has one."""
+    files = (DPKG_DIR / "info" / f"{stem}.postinst" for stem in (name, f"{name}:{package.architecture}"))
+    return next((file for file in files if file.exists()), None)
+
+
+def list_database_upgrades(name: str) -> list[Path]:
+    """Return the directories with the upgrades that dbconfig-common applies for a package."""
+    return sorted(DBCONFIG_SHARE.glob(f"*/{name}/upgrade*"))
+
+
+def digest_scripts(name: str, package: Installed) -> str:
+    """Identify the code with which a package could migrate data, apart from comments and its own version."""
+    script = find_script(name, package)
+    lines = read_or_empty(script).replace(package.version.encode(), b"").splitlines() if script else []
+    code = [line for line in lines if line.strip() and not line.lstrip().startswith(b"#")]
+    upgrades = sorted(bytes(file) for directory in list_database_upgrades(name) for file in directory.rglob("*"))
+    return hashlib.sha256(b"\n".join((*code, *upgrades))).hexdigest()[:12]
+
+
+def _query(*argv: str) -> list[str]:
+    """Both programs exit with an error if one of the names is unknown, and still print the others."""
+    return commands.run(argv, timeout=_TIMEOUT_SECONDS, check=False).stdout.splitlines()

@@ -1,0 +1,132 @@
+"""Compare the packages of this node with a group's data, and record what they do to it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.api.schema.differences import reference_node
+from hasys.model.package_versions import compare_versions
+from hasys.resources.systemd_unit.upgrades import notes, packages, record
+from hasys.resources.systemd_unit.upgrades.scope import Scope
+from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """The packages of this node, and the data that they would run on."""
+
+    installed: Mapping[str, Installed] = field(default_factory=dict)
+    data: Mapping[str, DataVersion] = field(default_factory=dict)
+    """It has an entry for each of those packages."""
+
+    @property
+    def too_old(self) -> dict[str, str]:
+        """The packages that must not run on the data, each with the version that it needs."""
+        return {
+            name: self.data[name].version
+            for name, package in self.installed.items()
+            if self.data[name].forbids(package.version)
+        }
+
+    @property
+    def ahead(self) -> list[str]:
+        """The packages whose script has yet to run on the data."""
+        return [name for name, package in self.installed.items() if self.data[name].awaits(package.version)]
+
+    @property
+    def lagging(self) -> dict[str, str]:
+        """The packages whose upgrade has finished on the data but not here, each with that version."""
+        return {
+            name: self.data[name].configured
+            for name, package in self.installed.items()
+            if compare_versions(package.version, self.data[name].configured) < (not package.is_complete)
+        }
+
+
+class Tracker:
+    """The versions of one group, as this node sees them. Every method may raise ``OSError``."""
+
+    def __init__(self, data_dir: Path, scope: Scope) -> None:
+        self._data_dir, self.scope = data_dir, scope
+
+    def measure(self) -> Gap:
+        """This starts no program unless a package has changed on some node since the group was created."""
+        data = {**notes.read(self._data_dir, self.scope.uid).assumed, **record.read(self.scope).packages}
+        return Gap(packages.read_installed(data), data)
+
+    def measure_on_standby(self) -> Gap:
+        """A Standby whose directories are hidden cannot read the record, so only the comparison confirms its notes."""
+        gap, mount_points = self.measure(), self.scope.mount_points
+        if not (gap.ahead or gap.too_old) or not mount_points or any(map(os.listdir, mount_points)):
+            return gap
+        keys = {difference.key for difference in self.scope.group.status.comparison.differences}
+        return Gap({name: package for name, package in gap.installed.items() if f"package:{name}" in keys}, gap.data)
+
+    def observe(self, installed: Mapping[str, Installed], *, has_data: bool, begins_run: bool = False) -> None:
+        """Take note of the group's packages. With ``has_data``, they count as having touched the data from now on."""
+        with notes.editing(self._data_dir, self.scope.uid) as own:
+            before = {name: own.seen.get(name, package) for name, package in installed.items()}
+            order = {
+                name: compare_versions(package.version, before[name].version) for name, package in installed.items()
+            }
+            lowered = {name for name in installed if order[name] < 0}
+            finished = {name for name, package in installed.items() if package.configured != before[name].configured}
+            if begins_run and not (lowered or finished):  # This must last even if the data cannot be reached.
+                own.is_on_data = has_data
+            unknown = (name for name, package in installed.items() if package.configured and name not in own.assumed)
+            assume = _describe if has_data else self._assume
+            own.assumed = {**own.assumed, **{name: assume(name, installed[name]) for name in unknown}}
+            if has_data:
+                with self._editing(own) as data:
+                    for name in installed.keys() & data.keys():
+                        package, digest = installed[name], packages.digest_scripts(name, installed[name])
+                        if own.is_on_data and name in lowered:
+                            data[name] = DataVersion(package.version, package.version, digest=digest)
+                        data[name] = data[name].meet(package.version, digest)
+                        if own.is_on_data and name in finished and package.is_complete:
+                            data[name] = data[name].finish(package.version)
+            kept = {name: version for name, version in own.downgraded.items() if order.get(name) == 0}
+            own.downgraded = kept | {name: before[name].version for name in lowered}
+            own.seen = installed
+            own.is_on_data = has_data if begins_run else own.is_on_data and has_data
+
+    def finish(self, name: str, version: str) -> None:
+        """Record that the script of a package has finished on the data."""
+        with notes.editing(self._data_dir, self.scope.uid) as own, self._editing(own) as data:
+            if name in data:
+                data[name] = data[name].finish(version)
+
+    def lower(self, names: Collection[str]) -> None:
+        """Declare that the data suits the versions of these packages on this node."""
+        with notes.editing(self._data_dir, self.scope.uid) as own, self._editing(own) as data:
+            data.update((name, _describe(name, package)) for name, package in packages.read_installed(names).items())
+
+    @contextmanager
+    def _editing(self, own: notes.Notes) -> Iterator[dict[str, DataVersion]]:
+        stored = record.read(self.scope)
+        data = {**own.assumed, **stored.packages}
+        yield data
+        record.write(self.scope, stored, data)
+        own.assumed = data
+
+    def _assume(self, name: str, package: Installed) -> DataVersion:
+        """The data has the version of the Active, which is that of this node unless the comparison knows another."""
+        group = self.scope.group
+        for difference in group.status.comparison.differences:
+            if difference.key == f"package:{name}" and (fact := difference.nodes.get(reference_node(group))):
+                version = fact.attributes.get("version", "")
+                if version not in ("", package.configured) and "state" not in fact.attributes:
+                    return DataVersion(version, version)
+        return _describe(name, package)
+
+
+def _describe(name: str, package: Installed) -> DataVersion:
+    """Return the state of data on which the configured version of a package has always run."""
+    version = package.configured or package.version
+    return DataVersion(
+        version, version, digest=packages.digest_scripts(name, package) if version == package.version else ""
+    )

@@ -1,0 +1,57 @@
+"""The rules for the version of one package on a node and the version of the data. The module does no I/O."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from hasys.model.package_versions import compare_versions
+
+
+@dataclass(frozen=True, slots=True)
+class Installed:
+    """A package on this node."""
+
+    version: str
+    configured: str
+    """The last version whose installation finished here, or "" if none has."""
+    is_complete: bool = True
+    is_held: bool = False
+    source: str = ""
+    architecture: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class DataVersion:
+    """What the data has seen of a package. The field names are stored."""
+
+    version: str
+    """The newest version that may have changed the data."""
+    configured: str
+    """The newest version whose script has finished on the data."""
+    minimum: str = ""
+    """The version that last brought a possible migration. No older one may run."""
+    digest: str = ""
+    """Identifies the scripts of ``version``, or is "" if they are unknown."""
+
+    def meet(self, version: str, digest: str) -> DataVersion:
+        """Return the state once a version may touch the data.
+
+        A distribution's revision with the same scripts is the usual security update. It migrates nothing, so a Standby
+        that lacks it can still take over at once.
+        """
+        if compare_versions(version, self.version) <= 0:
+            return self
+        is_same_format = digest == self.digest != "" and not compare_versions(version, self.version, upstream_only=True)
+        return replace(self, version=version, digest=digest, minimum=self.minimum if is_same_format else version)
+
+    def finish(self, version: str) -> DataVersion:
+        """Return the state after the script of a version has finished on the data."""
+        return replace(self, configured=version) if self.awaits(version) else self
+
+    def awaits(self, version: str) -> bool:
+        """Return whether the script of a version has yet to run on the data."""
+        return compare_versions(version, self.configured) > 0
+
+    def forbids(self, version: str) -> bool:
+        """Return whether a version is too old for the data."""
+        return bool(self.minimum) and compare_versions(version, self.minimum) < 0

@@ -1,0 +1,121 @@
+"""Upgrade a package that migrates its data, with the real apt and dpkg, the package hook and the package job."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, Restriction
+from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401
+from tests.support.messages import has_message
+from tests.support.package_nodes import Node, Site
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("apt-get"), reason="it needs root and apt")
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    return Site(tmp_path)
+
+
+@pytest.fixture
+def nodes(site: Site, cluster_dir: Path) -> tuple[Node, Node]:  # noqa: F811
+    """Return the Active and the Standby. Both got version 1.0-1 before hasys was installed."""
+    archive, (n1, n2) = site.publish("1.0-1"), (Node(site, cluster_dir, name) for name in ("n1", "n2"))
+    for node in (n1, n2):
+        node.sh(f"mount -t tmpfs none /etc/dpkg; dpkg -i {archive}")
+    n1.start_unit()
+    return n1, n2
+
+
+def take_over(old: Node, new: Node) -> str:
+    """Take the steps of the agent, and return the problem."""
+    old.stop_unit()
+    if problem := new.request(ADMIT).problem:
+        return problem
+    new.start_unit()
+    return new.request(MIGRATE).problem
+
+
+def test_script_of_standby_waits_for_the_data_and_runs_once(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", f'[ "$(readlink /proc/self/ns/net)" = "{os.readlink("/proc/self/ns/net")}" ]')
+    assert has_message(n2.upgrade(), "package_hook.script_incomplete")
+    assert (n2.package, site.migrations) == ("2.0-1 install ok installed", [])
+    assert (take_over(n1, n2), site.migrations) == ("", ["1.0-1"])
+    n1.upgrade()
+    assert (take_over(n2, n1), site.migrations) == ("", ["1.0-1"])
+
+
+def test_active_starts_its_disabled_unit_and_old_standby_catches_up(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("1.0-2", "deb-systemd-invoke start ledger.service; ! systemctl is-enabled ledger.service || exit 1")
+    n1.upgrade()
+    assert (n1.root / "started").exists()
+    n2.sh("apt-mark hold ledger")
+    assert take_over(n1, n2) == ""
+    assert (n2.package.split()[::3], site.migrations) == (["1.0-2", "installed"], ["1.0-1"])
+
+
+def test_revision_with_the_same_scripts_does_not_delay_a_failover(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("1.0-2", "# Only a comment differs.\n")
+    n1.upgrade()
+    assert (take_over(n1, n2), n2.package) == ("", "1.0-1 install ok installed")
+
+
+def test_old_version_without_repository_starts_only_after_the_command(
+    site: Site,
+    nodes: tuple[Node, Node],
+    hasys: Run,  # noqa: F811
+) -> None:
+    n1, n2 = nodes
+    downgrade = ("data", "downgrade", "app", "--config", n2.config.path, "--yes")
+    assert has_message(hasys(*downgrade).output, "cli_downgrade.not_refused")
+    site.publish("2.0-1")
+    n1.upgrade()
+    assert has_message(n2.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+    site.withdraw()
+    assert "apt install ledger=2.0-1" in take_over(n1, n2)
+    assert has_message(hasys(*downgrade).output, "cli_downgrade.allowed")
+    assert (take_over(n1, n2), n2.package, site.migrations) == ("", "1.0-1 install ok installed", ["1.0-1"])
+
+
+def test_migration_that_did_not_finish_is_repeated_by_the_next_active(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", f"test -e {site.data}/repaired")
+    n1.upgrade(check=False)
+    assert n1.package == "2.0-1 install ok half-configured"
+    assert has_message(take_over(n1, n2), "upgrades.script_failed")
+    (site.data / "repaired").touch()
+    assert n2.request(MIGRATE).problem == ""
+    assert n1.request(FOLLOW, versions={"ledger": "2.0-1"}).problem == ""
+    assert (n1.package, site.migrations) == ("2.0-1 install ok installed", ["1.0-1"])
+
+
+@pytest.mark.parametrize("script", ["true", "false"])
+def test_downgrade_on_the_active_lets_the_old_standby_take_over(
+    site: Site, nodes: tuple[Node, Node], script: str
+) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", script)
+    n1.upgrade(check=False)
+    n1.sh(f"dpkg -i {site.repository}/ledger_1.0-1.deb")
+    assert (take_over(n1, n2), n2.package) == ("", "1.0-1 install ok installed")
+
+
+def test_standby_removes_only_the_holds_and_pins_that_it_has_copied(site: Site, nodes: tuple[Node, Node]) -> None:
+    (_, n2), pins = nodes, "version 1.* 1001"
+    site.publish("2.0-1")
+    n2.request(RESTRICT, restrictions={"ledger": Restriction(True, pins, "")})
+    assert n2.package == "1.0-1 hold ok installed"
+    assert "Candidate: 1.0-1" in n2.sh("apt-get -qq update; LC_ALL=C apt-cache policy ledger")
+    n2.request(RESTRICT, restrictions={"ledger": Restriction(False, "", pins)})
+    assert n2.package == "1.0-1 install ok installed"
+    assert "Candidate: 2.0-1" in n2.sh("LC_ALL=C apt-cache policy ledger; apt-mark hold ledger")
+    assert n2.request(RESTRICT, restrictions={"ledger": Restriction(False, "", "")}).changes == ()
+    assert has_message(n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem, "upgrades.not_followed")
+    assert n2.package == "1.0-1 hold ok installed"

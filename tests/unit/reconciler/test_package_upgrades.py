@@ -1,0 +1,206 @@
+"""Test when the agent runs the package job: around the start of a unit, and on a Standby."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import anyio
+import pytest
+
+from hasys.api.schema import kinds
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.upgrades import requests
+from hasys.reconciler.upgrades.follower import CHECK_SECONDS, RETRY_SECONDS, VERSION_CHECK_SECONDS, PackageFollower
+from hasys.reconciler.upgrades.gate import PackageGate
+from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, Outcome, Request, Restriction
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
+from hasys.resources.kind_registration import PreprovisionedDriver
+from hasys.resources.systemd_unit.upgrades.scope import Scope
+from hasys.resources.systemd_unit.upgrades.tracker import Gap
+from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
+from hasys.v1 import objects_pb2 as pb
+
+pytestmark = pytest.mark.anyio
+
+OLD, NEW = DataVersion("1.0-1", "1.0-1", digest="a"), DataVersion("2.0-1", "2.0-1", minimum="2.0-1")
+
+
+class Gate(PackageGate):
+    """The gate of n1 for the group ``app``, which has the units ``db`` and ``web``. Its jobs take a minute."""
+
+    def __init__(self, directory: Path, installed: str, data: DataVersion, active: str = "n1") -> None:
+        self.config: Any = SimpleNamespace(name="n1", run_dir=directory, data_dir=directory)
+        self.cache, self.installed, self.data = ObjectCache(), installed, data
+        self.requests: list[Request] = []
+        self.events: list[str] = []
+        self.problem = ""
+        self.group = pb.Group(metadata=pb.Metadata(name="app"))
+        self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
+        self.group.status.assignment.node, self.group.status.phase = active, "Running"
+        self.node = pb.Node(metadata=pb.Metadata(name="n1"), status=pb.NodeStatus(state="Ready"))
+        super().__init__(self.config, self.cache, lambda reason, *_: self.events.append(reason), self._run)
+        self.update()
+
+    def update(self) -> None:
+        units = (pb.SystemdUnit(metadata=pb.Metadata(name=name, group="app")) for name in ("db", "web"))
+        directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data", group="app"))
+        objects = (self.group, self.node, directory, *units)
+        self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in objects], synced=True))
+
+    def differ(self, own: dict[str, str], active: dict[str, str]) -> None:
+        facts = {"n1": pb.Fact(attributes=own), "n2": pb.Fact(attributes=active)}
+        self.group.status.comparison.differences.add(key="package:ledger", required=True, nodes=facts)
+        self.update()
+
+    @property
+    def actions(self) -> list[str]:
+        return [request.action for request in self.requests]
+
+    async def measure(self, scope: Scope, *, is_standby: bool = False) -> Gap:
+        return Gap({"ledger": Installed(self.installed, self.installed)}, {"ledger": self.data})
+
+    async def _run(self, config: object, request: Request) -> Outcome:
+        self.requests.append(request)
+        await anyio.sleep(60)
+        if request.action == MIGRATE and not self.problem:
+            self.data = self.data.finish(self.installed)
+        return Outcome(problem=self.problem)
+
+    async def launch(self, name: str) -> PreprovisionedDriver:
+        driver = unit(name)
+        await self.admit(driver)
+        RuntimeRecords(self.config.run_dir / "resources").write("app", name, {})
+        return driver
+
+    async def follow(self, seconds: float) -> None:
+        with anyio.move_on_after(seconds):
+            await PackageFollower(self.config, self.cache, self).run()
+
+
+def unit(name: str) -> PreprovisionedDriver:
+    instance = ResourceInstance("n1", "app", name, 0)
+    return PreprovisionedDriver(DriverContext(instance, anyio.sleep_forever, lambda: None, lambda *_: None))
+
+
+@pytest.mark.parametrize(
+    ("version", "digest", "forbids_old"), [("1.0-2", "a", False), ("1.0-2", "b", True), ("1.1-1", "a", True)]
+)
+def test_only_a_possible_migration_forbids_the_old_version(version: str, digest: str, forbids_old: bool) -> None:
+    data = OLD.meet(version, digest)
+    assert (data.forbids("1.0-1"), data.awaits(version), data.finish(version).awaits(version)) == (
+        forbids_old,
+        True,
+        False,
+    )
+    assert data.meet("1.0-1", "a") == data
+
+
+async def test_equal_versions_start_no_job(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", OLD)
+    assert await gate.finish(await gate.launch("db"), has_failed=True) is None
+    await gate.follow(3 * VERSION_CHECK_SECONDS)
+    assert (gate.actions, await gate.explain_postponed("app")) == ([], "")
+
+
+async def test_postponed_script_runs_once_after_the_last_unit(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "2.0-1", OLD)
+    assert await gate.explain_postponed("app")
+    assert await gate.finish(await gate.launch("db"), has_failed=False) is None
+    web = await gate.launch("web")
+    assert (await gate.finish(web, has_failed=False), await gate.finish(web, has_failed=True)) == ("", None)
+    assert gate.actions == [ADMIT, MIGRATE]
+    assert web.condition.progress > 10  # Otherwise the start would time out.
+
+
+async def test_unit_that_fails_without_its_migration_gets_it(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "2.0-1", OLD)
+    assert await gate.finish(await gate.launch("db"), has_failed=True) == ""
+
+
+async def test_failed_script_is_repeated_only_by_another_start(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "2.0-1", OLD)
+    await gate.launch("db")
+    web, gate.problem = await gate.launch("web"), "it failed"
+    assert await gate.finish(web, has_failed=False) == "it failed"
+    gate.problem = ""
+    await gate.follow(3 * VERSION_CHECK_SECONDS)
+    assert (gate.actions, gate.events) == ([ADMIT, MIGRATE], ["PackageUpdateFailed"])
+    assert await gate.finish(await gate.launch("web"), has_failed=False) == ""
+
+
+async def test_new_agent_runs_the_script_of_a_running_group(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "2.0-1", OLD)
+    await gate.follow(4 * VERSION_CHECK_SECONDS)
+    assert gate.actions == [MIGRATE]
+
+
+@pytest.mark.parametrize(("failed_on", "may_install"), [("n1", True), ("n2", False)])
+async def test_old_node_does_not_install_a_version_that_has_failed(
+    tmp_path: Path, failed_on: str, may_install: bool
+) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.group.status.failures[failed_on].epoch, gate.problem = 1, "too old"
+    gate.update()
+    for name in ("db", "web"):
+        with pytest.raises(PermanentError, match="too old"):
+            await gate.admit(unit(name))
+    assert gate.requests == [Request(ADMIT, "app", may_install)]
+
+
+@pytest.mark.parametrize("is_installed", [True, False])
+async def test_refusal_ends_with_the_package_or_the_permission(tmp_path: Path, is_installed: bool) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.problem, refusal = "too old", requests.refusal_file(gate.config, "app")
+    refusal.parent.mkdir()
+    refusal.touch()
+    with pytest.raises(PermanentError):
+        await gate.admit(unit("db"))
+    with anyio.move_on_after(60):
+        await gate.wait_for_repair(unit("db"))
+        pytest.fail("nothing has changed")
+    if is_installed:
+        gate.installed = "2.0-1"
+    else:
+        refusal.rename(requests.permission_file(gate.config, "app"))
+    assert await gate.wait_for_repair(unit("db"))
+
+
+async def test_standby_follows_after_a_delay_and_reports_a_failure_once(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW, active="n2")
+    gate.problem = "no repository"
+    await gate.follow(1.5 * VERSION_CHECK_SECONDS)
+    assert gate.requests == []
+    await gate.follow(1.5 * RETRY_SECONDS)
+    assert gate.requests == [Request(FOLLOW, "app", versions={"ledger": "2.0-1"})] * 2
+    assert gate.events == ["PackageUpdateFailed"]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda gate: setattr(gate.node.status, "state", "Drained"),
+        lambda gate: setattr(gate.group.status, "phase", "Degraded"),
+        lambda gate: setattr(gate.group.status, "maintenance", "by admin"),
+        lambda gate: setattr(gate, "data", OLD.meet("2.0-1", "b")),
+    ],
+)
+async def test_standby_stays_as_it_is_during_other_work(tmp_path: Path, change: Callable[[Gate], None]) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW, active="n2")
+    change(gate)
+    gate.update()
+    await gate.follow(4 * VERSION_CHECK_SECONDS)
+    assert gate.requests == []
+
+
+async def test_standby_copies_a_hold_at_once(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", OLD, active="n2")
+    gate.differ({"version": "1.0-1"}, {"version": "1.0-1", "hold": "yes", "pins": "version 1.* 1001"})
+    await gate.follow(CHECK_SECONDS + 1)
+    assert gate.requests == [
+        Request(RESTRICT, "app", restrictions={"ledger": Restriction(True, "version 1.* 1001", "")})
+    ]
