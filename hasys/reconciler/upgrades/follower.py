@@ -77,6 +77,9 @@ class PackageFollower:
         is_idle = all(other.status.assignment.node != self._node for other in self._cache.groups.values())
         wanted = (find_upgrades(group, self._node) if is_idle else {}) | (gap.lagging if gap else {})
         wanted = {package: version for package, version in wanted.items() if f"{_PREFIX}{package}" not in accepted}
+        for package, restriction in find_restrictions(group, self._node).items():
+            if restriction.own_pins not in ("", restriction.pins):  # An explicit version would override these pins.
+                wanted.pop(package, None)
         self._lagging[name] = wanted
         if wanted == previous:
             await self._send(Request(requests.FOLLOW, name, versions=wanted))

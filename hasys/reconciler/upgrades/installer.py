@@ -36,30 +36,25 @@ def format_command(versions: Mapping[str, str]) -> str:
 
 
 def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool) -> None:
-    """Try to install these versions from this node's repositories. The caller checks the result.
-
-    A takeover also accepts later versions, because a repository may keep only its latest one.
-    """
+    """Try to install exactly these versions from this node's repositories. The caller checks the result."""
     if not all(_NAME.fullmatch(name) and _VERSION.fullmatch(version) for name, version in versions.items()):
         return
+    if not packages.uses_dpkg():
+        unlock = ["--disableplugin=versionlock"] * overrides_holds
+        _run("dnf", "--assumeyes", "--refresh", *unlock, "upgrade", *_select(versions))
+        return
     extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
-    if packages.uses_dpkg():
-        command = [
-            *_APT,
-            "install",
-            "--no-remove",
-            "--only-upgrade",
-            *["--allow-change-held-packages"] * overrides_holds,
-        ]
-        if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
-            _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
-        if _run(*command, *_select(versions), **extra):
-            return
-        _run(*_APT, "update")
-    else:
-        command = ["dnf", "--assumeyes", "--refresh", *["--disableplugin=versionlock"] * overrides_holds, "upgrade"]
-    if not _run(*command, *_select(versions), **extra) and is_takeover:
-        _run(*command, *versions, **extra)
+    command = [*_APT, "install", "--no-remove", "--only-upgrade", *["--allow-change-held-packages"] * overrides_holds]
+    if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
+        _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
+    held = [name for name, package in packages.read_installed().items() if package.is_held]
+    try:
+        if not _run(*command, *_select(versions), **extra):
+            _run(*_APT, "update")
+            _run(*command, *_select(versions), **extra)
+    finally:  # dpkg ends the hold of each package that it installs.
+        if lost := [name for name, package in packages.read_installed(held).items() if not package.is_held]:
+            _run("apt-mark", "hold", *lost)
 
 
 def set_hold(name: str, *, is_held: bool) -> bool:

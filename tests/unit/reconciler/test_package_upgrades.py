@@ -204,3 +204,10 @@ async def test_standby_copies_a_hold_at_once(tmp_path: Path) -> None:
     assert gate.requests == [
         Request(RESTRICT, "app", restrictions={"ledger": Restriction(True, "version 1.* 1001", "")})
     ]
+
+
+async def test_standby_with_a_pin_of_its_own_does_not_follow(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW, active="n2")
+    gate.differ({"version": "1.0-1", "pins": "version 1.* 1001"}, {"version": "2.0-1"})
+    await gate.follow(4 * VERSION_CHECK_SECONDS)
+    assert FOLLOW not in gate.actions

@@ -57,7 +57,7 @@ def test_active_starts_its_disabled_unit_and_old_standby_catches_up(site: Site, 
     assert (n1.root / "started").exists()
     n2.sh("apt-mark hold ledger")
     assert take_over(n1, n2) == ""
-    assert (n2.package.split()[::3], site.migrations) == (["1.0-2", "installed"], ["1.0-1"])
+    assert (n2.package, site.migrations) == ("1.0-2 hold ok installed", ["1.0-1"])
 
 
 def test_revision_with_the_same_scripts_does_not_delay_a_failover(site: Site, nodes: tuple[Node, Node]) -> None:
@@ -118,4 +118,14 @@ def test_standby_removes_only_the_holds_and_pins_that_it_has_copied(site: Site, 
     assert "Candidate: 2.0-1" in n2.sh("LC_ALL=C apt-cache policy ledger; apt-mark hold ledger")
     assert n2.request(RESTRICT, restrictions={"ledger": Restriction(False, "", "")}).changes == ()
     assert has_message(n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem, "upgrades.not_followed")
+    assert n2.package == "1.0-1 hold ok installed"
+
+
+def test_takeover_installs_no_other_version_than_that_of_the_data(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    site.publish("3.0-1")
+    n2.sh("apt-mark hold ledger")
+    assert has_message(take_over(n1, n2), "upgrades.too_old")
     assert n2.package == "1.0-1 hold ok installed"

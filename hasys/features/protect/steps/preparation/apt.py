@@ -43,7 +43,7 @@ _NETWORK_OPTIONS = ("-oAcquire::Retries=1", "-oAcquire::http::Timeout=20", "-oAc
 _INSTALL = (
     "apt-get", "install", "--yes", "--quiet", "--no-install-recommends", "-oDir::Etc::SourceList=/dev/null",
     "-oDir::Etc::SourceParts=/dev/null", "-oDir::Cache::pkgcache=", "-oDir::Cache::srcpkgcache=",
-    "-oAPT::Get::AutomaticRemove=false", "--allow-change-held-packages",  # The hold may be a copy of the Active's.
+    "-oAPT::Get::AutomaticRemove=false",
 )  # fmt: skip
 
 
