@@ -112,17 +112,19 @@ class PackageGate:
         async with start.lock:
             gap = await self.measure(scope) or gap  # Another unit may have been first.
             if gap.too_old or (gap.ahead and not start.is_pending):
-                await self._request_admission(driver, scope, start)
+                await self._request_admission(driver, scope, start, gap)
                 start.is_pending = bool((await self.measure(scope) or gap).ahead)
 
-    async def _request_admission(self, driver: Driver, scope: Scope, start: _Start) -> None:
+    async def _request_admission(self, driver: Driver, scope: Scope, start: _Start, gap: Gap) -> None:
         if anyio.current_time() >= start.refused_until:
             # If the new version has failed elsewhere, this node has the only one that is known to work.
             may_install = not scope.group.status.failures.keys() - {self._config.name}
             message = msg("upgrades.admitting", "bringing the packages and the data to the same version")
-            start.refusal = (
-                await self._wait(driver, Request(requests.ADMIT, scope.name, may_install), message)
-            ).problem
+            problem = (await self._wait(driver, Request(requests.ADMIT, scope.name, may_install), message)).problem
+            # Only a package that is too old keeps the service down. A record that cannot be written does not.
+            start.refusal = problem if problem and (await self.measure(scope) or gap).too_old else ""
+            if problem and not start.refusal:
+                self.report("PackageUpdateFailed", scope.name, problem)
             start.refused_until = anyio.current_time() + REFUSAL_SECONDS if start.refusal else 0.0
         if start.refusal:
             raise PermanentError(start.refusal)
@@ -161,8 +163,7 @@ class PackageGate:
         while start.refusal and not permission.exists():
             await anyio.sleep(REPAIR_POLL_SECONDS)
             scope = self.find_scope(group)
-            is_refused = requests.refusal_file(self._config, group).exists()
-            gap = await self.measure(scope) if scope and is_refused and self._holds.age() is None else None
+            gap = await self.measure(scope) if scope and self._holds.age() is None else None
             if gap and not gap.too_old:
                 requests.refusal_file(self._config, group).unlink(missing_ok=True)
                 start.refusal = ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import errno
 import fcntl
 import os
 import sys
@@ -55,6 +56,8 @@ class Job:
         elif scope := self._scopes.get(request.group):
             tracker = Tracker(self._config.data_dir, scope)
             (self._admit if request.action == requests.ADMIT else self._migrate)(tracker)
+        else:  # The agent has not saved the group yet. Success would admit any version.
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(self._config.object_cache_file))
 
     # ------------------------------------------------------------------------------------------------ on the Active
 

@@ -211,3 +211,21 @@ async def test_standby_with_a_pin_of_its_own_does_not_follow(tmp_path: Path) -> 
     gate.differ({"version": "1.0-1", "pins": "version 1.* 1001"}, {"version": "2.0-1"})
     await gate.follow(4 * VERSION_CHECK_SECONDS)
     assert FOLLOW not in gate.actions
+
+
+async def test_failed_job_does_not_refuse_a_version_that_suits_the_data(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "2.0-1", OLD)
+    gate.problem = "no space left"
+    await gate.launch("db")
+    await gate.launch("web")
+    assert (gate.actions, gate.events) == ([ADMIT], ["PackageUpdateFailed"])
+
+
+async def test_installation_ends_a_refusal_that_left_no_file(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.problem = "the job did not start"
+    with pytest.raises(PermanentError):
+        await gate.admit(unit("db"))
+    gate.installed = "2.0-1"
+    with anyio.fail_after(60):
+        assert await gate.wait_for_repair(unit("db"))

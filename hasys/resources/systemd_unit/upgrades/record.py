@@ -55,8 +55,12 @@ def write(scope: Scope, previous: Record, packages: Mapping[str, DataVersion]) -
     if not scope.mount_points:
         scope.databases[0].write(text.decode())
     for path in filter(os.path.ismount, scope.mount_points):
-        os.setxattr(path, ATTRIBUTE, text)
-        sync_directory(Path(path))
+        try:
+            os.setxattr(path, ATTRIBUTE, text)
+            sync_directory(Path(path))
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.EROFS):  # There, each node has only its notes.
+                raise
 
 
 def _read_attribute(path: str) -> str:
