@@ -56,7 +56,11 @@ class Tracker:
     def measure(self) -> Gap:
         """This starts no program unless a package has changed on some node since the group was created."""
         data = {**notes.read(self._data_dir, self.scope.uid).assumed, **record.read(self.scope).packages}
-        return Gap(packages.read_installed(data), data)
+        installed = packages.read_installed(data)
+        for name, package in installed.items():
+            if data[name].awaits(package.version):
+                data[name] = data[name].pass_over(package, packages.digest_scripts(name, package))
+        return Gap(installed, data)
 
     def measure_on_standby(self) -> Gap:
         """A Standby whose directories are hidden cannot read the record, so only the comparison confirms its notes."""
@@ -86,8 +90,9 @@ class Tracker:
                         package, digest = installed[name], packages.digest_scripts(name, installed[name])
                         if own.is_on_data and name in lowered:
                             data[name] = DataVersion(package.version, package.version, digest=digest)
-                        data[name] = data[name].meet(package.version, digest)
-                        if own.is_on_data and name in finished and package.is_complete:
+                        data[name] = data[name].pass_over(package, digest).meet(package.version, digest)
+                        has_script = packages.find_script(name, package) is not None
+                        if package.is_complete and (not has_script or (own.is_on_data and name in finished)):
                             data[name] = data[name].finish(package.version)
             kept = {name: version for name, version in own.downgraded.items() if order.get(name) == 0}
             own.downgraded = kept | {name: before[name].version for name in lowered}

@@ -44,6 +44,12 @@ class DataVersion:
         is_same_format = digest == self.digest != "" and not compare_versions(version, self.version, upstream_only=True)
         return replace(self, version=version, digest=digest, minimum=self.minimum if is_same_format else version)
 
+    def pass_over(self, package: Installed, digest: str) -> DataVersion:
+        """Return the state in which a revision that migrates nothing counts as finished, so that no script waits."""
+        met = self.meet(package.version, digest)
+        is_harmless = package.is_complete and self.configured == self.version and met.minimum == self.minimum
+        return met.finish(package.version) if is_harmless else self
+
     def finish(self, version: str) -> DataVersion:
         """Return the state after the script of a version has finished on the data."""
         return replace(self, configured=version) if self.awaits(version) else self

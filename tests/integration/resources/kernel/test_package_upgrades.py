@@ -129,3 +129,10 @@ def test_takeover_installs_no_other_version_than_that_of_the_data(site: Site, no
     n2.sh("apt-mark hold ledger")
     assert has_message(take_over(n1, n2), "upgrades.too_old")
     assert n2.package == "1.0-1 hold ok installed"
+
+
+def test_standby_that_got_such_a_revision_first_runs_no_script(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("1.0-2")
+    n2.upgrade()
+    assert (take_over(n1, n2), site.migrations) == ("", [])
