@@ -98,7 +98,9 @@ class Job:
         """Run the scripts that were postponed while this node was a Standby."""
         scope = tracker.scope
         wait_until(partial(self._have_units_settled, scope), _START_TIMEOUT_SECONDS, 0.5)
-        with self._acting_as_dpkg():
+        with self._acting_as_dpkg() as is_locked:
+            if not is_locked:
+                return  # apt may wait for an answer for hours. The agent sends the request again.
             if not (units := scope.list_started_units(self._records)):
                 return  # The group has left this node.
             installed = _read_packages(scope)
@@ -146,17 +148,21 @@ class Job:
         self.changes.append(msg("upgrades.script_ran", "ran the postponed script of {packages}", packages=listed))
 
     @contextmanager
-    def _acting_as_dpkg(self) -> Iterator[None]:
-        """Exclude package managers, and let scripts stop and start the group's units."""
+    def _acting_as_dpkg(self) -> Iterator[bool]:
+        """Exclude package managers, and let scripts stop and start the group's units. Yield False if one is running."""
         if not packages.uses_dpkg():
-            yield
+            yield True
             return
         with (packages.DPKG_DIR / "lock-frontend").open("a") as lock:
-            fcntl.lockf(lock, fcntl.LOCK_EX)
+            try:
+                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except (BlockingIOError, PermissionError):
+                yield False
+                return
             upgrade = PackageUpgrade(self._config, print)
             upgrade.begin([os.getpid()])
             try:
-                yield
+                yield True
             finally:
                 Wrappers(self._config.run_dir).close([os.getpid()])
                 upgrade.end([os.getpid()])

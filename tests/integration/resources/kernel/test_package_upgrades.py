@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import shutil
 from pathlib import Path
@@ -136,3 +137,13 @@ def test_standby_that_got_such_a_revision_first_runs_no_script(site: Site, nodes
     site.publish("1.0-2")
     n2.upgrade()
     assert (take_over(n1, n2), site.migrations) == ("", [])
+
+
+def test_start_does_not_wait_for_the_lock_of_apt(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n2.upgrade()
+    with (n2.root / "var/lib/dpkg/lock-frontend").open("a") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)
+        assert (take_over(n1, n2), site.migrations) == ("", [])
+    assert (n2.request(MIGRATE).problem, site.migrations) == ("", ["1.0-1"])
