@@ -89,14 +89,14 @@ class Tracker:
                     for name in installed.keys() & data.keys():
                         package, digest = installed[name], packages.digest_scripts(name, installed[name])
                         if own.is_on_data and name in lowered:
-                            data[name] = DataVersion(package.version, package.version, digest=digest)
+                            data[name] = data[name].lower(package.version, digest)
                         data[name] = data[name].pass_over(package, digest).meet(package.version, digest)
                         has_script = packages.find_script(name, package) is not None
                         if package.is_complete and (not has_script or (own.is_on_data and name in finished)):
                             data[name] = data[name].finish(package.version)
-            kept = {name: version for name, version in own.downgraded.items() if order.get(name) == 0}
+            kept = {name: version for name, version in own.downgraded.items() if not order.get(name)}
             own.downgraded = kept | {name: before[name].version for name in lowered}
-            own.seen = installed
+            own.seen = {**own.seen, **installed}  # A removal may be the first half of a downgrade.
             own.is_on_data = has_data if begins_run else own.is_on_data and has_data
 
     def finish(self, name: str, version: str) -> None:
@@ -108,7 +108,8 @@ class Tracker:
     def lower(self, names: Collection[str]) -> None:
         """Declare that the data suits the versions of these packages on this node."""
         with notes.editing(self._data_dir, self.scope.uid) as own, self._editing(own) as data:
-            data.update((name, _describe(name, package)) for name, package in packages.read_installed(names).items())
+            for name, package in packages.read_installed(names).items():
+                data[name] = data[name].lower(package.version, packages.digest_scripts(name, package))
 
     @contextmanager
     def _editing(self, own: notes.Notes) -> Iterator[dict[str, DataVersion]]:

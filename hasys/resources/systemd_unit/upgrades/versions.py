@@ -50,6 +50,10 @@ class DataVersion:
         is_harmless = package.is_complete and self.configured == self.version and met.minimum == self.minimum
         return met.finish(package.version) if is_harmless else self
 
+    def lower(self, version: str, digest: str) -> DataVersion:
+        """Return the state after an administrator has gone back to a version. Older ones remain forbidden."""
+        return DataVersion(version, version, version if self.forbids(version) else self.minimum, digest)
+
     def finish(self, version: str) -> DataVersion:
         """Return the state after the script of a version has finished on the data."""
         return replace(self, configured=version) if self.awaits(version) else self

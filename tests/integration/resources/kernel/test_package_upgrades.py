@@ -147,3 +147,20 @@ def test_start_does_not_wait_for_the_lock_of_apt(site: Site, nodes: tuple[Node, 
         fcntl.lockf(lock, fcntl.LOCK_EX)
         assert (take_over(n1, n2), site.migrations) == ("", [])
     assert (n2.request(MIGRATE).problem, site.migrations) == ("", ["1.0-1"])
+
+
+def test_downgrade_to_another_revision_still_forbids_the_version_before_it(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    for version in ("2.0-1", "2.0-2"):
+        site.publish(version)
+        n1.upgrade()
+    n1.sh(f"dpkg -i {site.repository}/ledger_2.0-1.deb")
+    assert has_message(n2.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+
+
+def test_removal_and_installation_of_the_old_version_is_a_downgrade(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    n1.sh(f"dpkg -r ledger; dpkg -i {site.repository}/ledger_1.0-1.deb")
+    assert (take_over(n1, n2), n2.package) == ("", "1.0-1 install ok installed")
