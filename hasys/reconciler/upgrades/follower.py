@@ -72,6 +72,7 @@ class PackageFollower:
         if group.status.phase != "Running" or node.status.state != "Ready":
             return
         gap = await self._gate.measure(scope) if (scope := self._gate.find_scope(name)) else None
+        await self._send(Request(requests.REVERT, name, versions=gap.rejected if gap else {}))
         accepted = {item.key for item in differences.evaluate(group) if item.node == self._node and item.acceptance}
         # The comparison also has libraries and interpreters, which a group that runs here may use.
         is_idle = all(other.status.assignment.node != self._node for other in self._cache.groups.values())

@@ -35,16 +35,17 @@ def format_command(versions: Mapping[str, str]) -> str:
     return install_command(*_select(versions))
 
 
-def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool) -> None:
+def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool) -> None:
     """Try to install exactly these versions from this node's repositories. The caller checks the result."""
     if not all(_NAME.fullmatch(name) and _VERSION.fullmatch(version) for name, version in versions.items()):
         return
     if not packages.uses_dpkg():
         unlock = ["--disableplugin=versionlock"] * overrides_holds
-        _run("dnf", "--assumeyes", "--refresh", *unlock, "upgrade", *_select(versions))
+        _run("dnf", "--assumeyes", "--refresh", *unlock, "downgrade" if is_downgrade else "upgrade", *_select(versions))
         return
     extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
     command = [*_APT, "install", "--no-remove", "--only-upgrade", *["--allow-change-held-packages"] * overrides_holds]
+    command += ["--allow-downgrades"] * is_downgrade
     if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
         _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
     held = [name for name, package in packages.read_installed().items() if package.is_held]

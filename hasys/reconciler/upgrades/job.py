@@ -55,7 +55,8 @@ class Job:
             self._restrict(request.restrictions)
         elif scope := self._scopes.get(request.group):
             tracker = Tracker(self._config.data_dir, scope)
-            (self._admit if request.action == requests.ADMIT else self._migrate)(tracker)
+            actions = {requests.ADMIT: self._admit, requests.MIGRATE: self._migrate, requests.REVERT: self._revert}
+            actions[request.action](tracker)
         else:  # The agent has not saved the group yet. Success would admit any version.
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(self._config.object_cache_file))
 
@@ -92,7 +93,10 @@ class Job:
                 )
             )
         refusal.unlink(missing_ok=True)
-        tracker.observe(_read_packages(tracker.scope), has_data=True)
+        try:
+            self._revert(tracker)
+        finally:
+            tracker.observe(_read_packages(tracker.scope), has_data=True)
 
     def _migrate(self, tracker: Tracker) -> None:
         """Run the scripts that were postponed while this node was a Standby."""
@@ -171,8 +175,7 @@ class Job:
 
     def _follow(self, versions: Mapping[str, str]) -> None:
         """Install the versions of the Active, except where an administrator has decided otherwise."""
-        running = (scope for scope in self._scopes.values() if scope.list_started_units(self._records))
-        if in_use := versions.keys() & {name for scope in running for name in _read_packages(scope)}:
+        if in_use := versions.keys() & self._list_packages_in_use():
             raise Refused(
                 msg(
                     "upgrades.in_use",
@@ -196,6 +199,33 @@ class Job:
                 )
             )
 
+    def _revert(self, tracker: Tracker) -> None:
+        """Take back the upgrades that hasys has made here and that an administrator has since undone on the Active."""
+        if not (gap := tracker.measure()).rejected:
+            return
+        followed, in_use = notes.read(self._config.data_dir, self._uid).followed, self._list_packages_in_use()
+        own = {name for name in gap.rejected if followed.get(name) == gap.installed[name].version} - in_use
+        if wanted := {name: gap.rejected[name] for name in sorted(own)}:
+            is_takeover = self._request.action == requests.ADMIT
+            self._install(wanted, overrides_holds=True, is_takeover=is_takeover, is_downgrade=True)
+            with notes.editing(self._config.data_dir, self._uid) as kept:  # The Active may try that version again.
+                kept.downgraded = {name: version for name, version in kept.downgraded.items() if name not in own}
+        if rejected := tracker.measure().rejected:
+            raise Refused(
+                msg(
+                    "upgrades.rejected",
+                    "the Active was downgraded to {packages}, but {node} still has the newer version, which migrates "
+                    "the data when it starts. To prevent that, run '{command}' on {node} while it is a Standby",
+                    packages=_list(rejected),
+                    node=self._config.name,
+                    command=installer.format_command(rejected),
+                )
+            )
+
+    def _list_packages_in_use(self) -> set[str]:
+        running = (scope for scope in self._scopes.values() if scope.list_started_units(self._records))
+        return {name for scope in running for name in _read_packages(scope)}
+
     def _restrict(self, restrictions: Mapping[str, Restriction]) -> None:
         """Copy the holds and pins of the Active. Those that an administrator has set here are never changed."""
         for name, package in packages.read_installed(restrictions).items():
@@ -214,12 +244,17 @@ class Job:
                     msg("upgrades.restricted", "{package} is now held and pinned as on the Active", package=name)
                 )
 
-    def _install(self, versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool) -> None:
+    def _install(
+        self, versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool = False
+    ) -> None:
         before = packages.read_installed(versions)
-        installer.install(versions, overrides_holds=overrides_holds, is_takeover=is_takeover)
+        installer.install(versions, overrides_holds=overrides_holds, is_takeover=is_takeover, is_downgrade=is_downgrade)
         after = packages.read_installed(versions)
         if changed := {name: new.version for name, new in after.items() if new.is_complete and new != before.get(name)}:
             self.changes.append(msg("upgrades.installed", "installed {packages}", packages=_list(changed)))
+            with notes.editing(self._config.data_dir, self._uid) as own:
+                upgraded = {name: new for name, new in changed.items() if name in before and new != before[name].version}
+                own.followed = {**own.followed, **upgraded}
 
     def _find_downgraded(self, versions: Mapping[str, str]) -> set[str]:
         """Return the packages that an administrator has taken back from these versions."""

@@ -27,6 +27,8 @@ class Notes:
     """The version of the data for the packages that its record lacks, because no Active has changed them yet."""
     downgraded: Mapping[str, str] = field(default_factory=dict)
     """The version from which an administrator has downgraded each package here. hasys does not install it again."""
+    followed: Mapping[str, str] = field(default_factory=dict)
+    """The version of each package that hasys has last installed here. Only this one may hasys take back."""
     copied_holds: tuple[str, ...] = ()
     copied_pins: tuple[str, ...] = ()
 

@@ -38,6 +38,15 @@ class Gap:
         return [name for name, package in self.installed.items() if self.data[name].awaits(package.version)]
 
     @property
+    def rejected(self) -> dict[str, str]:
+        """The packages that an administrator has downgraded on the data but not here, each with the older version."""
+        return {
+            name: self.data[name].version
+            for name in self.ahead
+            if self.installed[name].version == self.data[name].rejected
+        }
+
+    @property
     def lagging(self) -> dict[str, str]:
         """The packages whose upgrade has finished on the data but not here, each with that version."""
         return {

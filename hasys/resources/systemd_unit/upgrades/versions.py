@@ -32,6 +32,8 @@ class DataVersion:
     """The version that last brought a possible migration. No older one may run."""
     digest: str = ""
     """Identifies the scripts of ``version``, or is "" if they are unknown."""
+    rejected: str = ""
+    """The version from which an administrator has gone back, until the data meets a newer one than ``version``."""
 
     def meet(self, version: str, digest: str) -> DataVersion:
         """Return the state once a version may touch the data.
@@ -42,17 +44,19 @@ class DataVersion:
         if compare_versions(version, self.version) <= 0:
             return self
         is_same_format = digest == self.digest != "" and not compare_versions(version, self.version, upstream_only=True)
-        return replace(self, version=version, digest=digest, minimum=self.minimum if is_same_format else version)
+        minimum = self.minimum if is_same_format else version
+        return replace(self, version=version, digest=digest, minimum=minimum, rejected="")
 
     def pass_over(self, package: Installed, digest: str) -> DataVersion:
         """Return the state in which a revision that migrates nothing counts as finished, so that no script waits."""
         met = self.meet(package.version, digest)
         is_harmless = package.is_complete and self.configured == self.version and met.minimum == self.minimum
-        return met.finish(package.version) if is_harmless else self
+        return met.finish(package.version) if is_harmless and package.version != self.rejected else self
 
     def lower(self, version: str, digest: str) -> DataVersion:
         """Return the state after an administrator has gone back to a version. Older ones remain forbidden."""
-        return DataVersion(version, version, version if self.forbids(version) else self.minimum, digest)
+        minimum = version if self.forbids(version) else self.minimum
+        return DataVersion(version, version, minimum, digest, self.rejected if version == self.version else self.version)
 
     def finish(self, version: str) -> DataVersion:
         """Return the state after the script of a version has finished on the data."""

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, Restriction
+from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, REVERT, Restriction
 from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401
 from tests.support.messages import has_message
 from tests.support.package_nodes import Node, Site
@@ -164,3 +164,16 @@ def test_removal_and_installation_of_the_old_version_is_a_downgrade(site: Site, 
     n1.upgrade()
     n1.sh(f"dpkg -r ledger; dpkg -i {site.repository}/ledger_1.0-1.deb")
     assert (take_over(n1, n2), n2.package) == ("", "1.0-1 install ok installed")
+
+
+@pytest.mark.parametrize("action", [REVERT, ADMIT])
+def test_standby_takes_back_what_it_has_followed(site: Site, nodes: tuple[Node, Node], action: str) -> None:
+    n1, n2 = nodes
+    old_index = (site.repository / "Packages").read_text()
+    site.publish("2.0-1")
+    n1.upgrade()
+    assert n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem == ""
+    n1.sh(f"dpkg -i {site.repository}/ledger_1.0-1.deb")
+    assert has_message(n2.request(REVERT).problem, "upgrades.rejected")
+    (site.repository / "Packages").write_text(old_index)
+    assert (n2.request(action).problem, n2.package) == ("", "1.0-1 install ok installed")
