@@ -58,6 +58,11 @@ def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: 
             _run("apt-mark", "hold", *lost)
 
 
+def finish_for_takeover() -> None:
+    """Try to configure the packages that dpkg has only unpacked. It gives up at once if apt is running."""
+    _run("dpkg", "--force-confold", "--configure", "--pending", **{TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)})
+
+
 def set_hold(name: str, *, is_held: bool) -> bool:
     """Return whether the change has succeeded."""
     return bool(_NAME.fullmatch(name)) and _run("apt-mark", "hold" if is_held else "unhold", name)

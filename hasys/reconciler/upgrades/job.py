@@ -94,6 +94,8 @@ class Job:
             )
         refusal.unlink(missing_ok=True)
         try:
+            if not all(gap.installed[name].is_complete for name in gap.ahead):
+                installer.finish_for_takeover()
             self._revert(tracker)
         finally:
             tracker.observe(_read_packages(tracker.scope), has_data=True)
@@ -113,7 +115,17 @@ class Job:
             if packages.uses_dpkg() and wrappers.close():
                 wrappers.open(os.getpid(), units)
             for name, package in installed.items():
-                if name in gap.ahead and package.is_complete:  # Otherwise dpkg has yet to run the script.
+                if name in gap.ahead:
+                    if not package.is_complete:
+                        raise Refused(
+                            msg(
+                                "upgrades.unfinished",
+                                "the installation of {packages} is unfinished, so the data may not be migrated; run "
+                                "'dpkg --configure -a' on {node}",
+                                packages=_list({name: package.version}),
+                                node=self._config.name,
+                            )
+                        )
                     if script := packages.find_script(name, package):
                         self._run_script(name, package, wrappers.write_with_data(script, gap.data[name].configured))
                     tracker.finish(name, package.version)

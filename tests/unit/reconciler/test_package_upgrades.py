@@ -235,3 +235,8 @@ async def test_standby_asks_to_take_back_a_version_that_the_active_has_left(tmp_
     gate = Gate(tmp_path, "2.0-1", NEW.lower("1.0-1", "a"), active="n2")
     await gate.follow(4 * VERSION_CHECK_SECONDS)
     assert gate.actions == [requests.REVERT]
+
+
+def test_standby_finishes_an_upgrade_that_is_ahead_of_the_data() -> None:
+    gap = Gap({"ledger": Installed("2.0-1", "1.0-1", is_complete=False)}, {"ledger": OLD})
+    assert gap.lagging == {"ledger": "2.0-1"}

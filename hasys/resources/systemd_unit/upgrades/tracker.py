@@ -48,11 +48,11 @@ class Gap:
 
     @property
     def lagging(self) -> dict[str, str]:
-        """The packages whose upgrade has finished on the data but not here, each with that version."""
+        """The packages whose upgrade is unfinished here, or has finished only on the data, each with that version."""
         return {
-            name: self.data[name].configured
+            name: package.version if self.data[name].awaits(package.version) else self.data[name].configured
             for name, package in self.installed.items()
-            if compare_versions(package.version, self.data[name].configured) < (not package.is_complete)
+            if not package.is_complete or compare_versions(package.version, self.data[name].configured) < 0
         }
 
 

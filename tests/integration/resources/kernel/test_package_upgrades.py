@@ -177,3 +177,9 @@ def test_standby_takes_back_what_it_has_followed(site: Site, nodes: tuple[Node, 
     assert has_message(n2.request(REVERT).problem, "upgrades.rejected")
     (site.repository / "Packages").write_text(old_index)
     assert (n2.request(action).problem, n2.package) == ("", "1.0-1 install ok installed")
+
+
+def test_takeover_finishes_an_interrupted_upgrade_before_it_migrates(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    n2.sh(f"dpkg --unpack {site.publish('2.0-1')}")
+    assert (take_over(n1, n2), n2.package, site.migrations) == ("", "2.0-1 install ok installed", ["1.0-1"])
