@@ -56,6 +56,9 @@ class NodeServices:
 class StartGate(Protocol):
     """Keeps the packages of a group's services and its data at the same version."""
 
+    def watch(self, driver: Driver, on_problem: Callable[[str], None]) -> None:
+        """Report the problem of a script that runs after the driver's start, and "" when it has ended."""
+
     async def admit(self, driver: Driver) -> None:
         """Return once the driver may start its service. Raises ``PermanentError``."""
 

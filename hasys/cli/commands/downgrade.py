@@ -28,6 +28,8 @@ def downgrade(group: str, config: Path | None, yes: bool) -> None:
 
     hasys refuses such a start, because a newer version may have migrated the data. Prefer to install that version.
     Run this command as root on the node that has refused. It changes neither packages nor the application's data.
+
+    If a postponed package script keeps failing and you have migrated the data yourself, it skips that script instead.
     """
     node = load_local_config(config)
     file = refusal_file(node, Path(group).name)
@@ -46,19 +48,31 @@ def downgrade(group: str, config: Path | None, yes: bool) -> None:
                 group=group,
             )
         ) from None
-    for name, version in refusal.installed.items():
+    if not refusal.needed:
+        print_message(
+            msg(
+                "cli_downgrade.script_skipped",
+                "at the next 'hasys restart {group}', the failed script of {package} will count as finished, so you "
+                "must have migrated the data yourself",
+                group=group,
+                package=", ".join(refusal.installed),
+            )
+        )
+    for name, needed in refusal.needed.items():
         print_message(
             msg(
                 "cli_downgrade.plan",
                 "{package} {version} will run on data that {needed} may have migrated, which can damage the data",
                 package=name,
-                version=version,
-                needed=refusal.needed[name],
+                version=refusal.installed[name],
+                needed=needed,
             )
         )
     if not yes:
         confirm(default=False)
     file.rename(permission_file(node, file.stem))
+    if not refusal.needed:
+        return
     print_message(
         msg(
             "cli_downgrade.allowed",

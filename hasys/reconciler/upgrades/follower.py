@@ -58,7 +58,9 @@ class PackageFollower:
         if not is_compared or self._cache.stale or is_in_maintenance(self._cache, name, self._node):
             return
         if group.status.assignment.node == self._node:
-            if checks_versions and group.status.phase == "Running" and (scope := self._gate.find_scope(name)):
+            # The missing migration may be the reason why the group is Degraded.
+            is_started = group.status.phase in ("Running", "Degraded")
+            if checks_versions and is_started and (scope := self._gate.find_scope(name)):
                 await self._gate.check_running(scope)
         elif group.spec.mode != pb.GroupSpec.Farm and self._holds.age() is None:
             await self._send(Request(requests.RESTRICT, name, restrictions=find_restrictions(group, self._node)))

@@ -44,6 +44,8 @@ class _Start:
     """Whether a script has failed. Only another start repeats it."""
     refusal: str = ""
     refused_until: float = 0.0
+    watchers: dict[str, Callable[[str], None]] = field(default_factory=dict)
+    """For each resource, the function that shows a script's problem in its condition."""
 
 
 class PackageGate:
@@ -101,6 +103,10 @@ class PackageGate:
             node=self._config.name,
         )
 
+    def watch(self, driver: Driver, on_problem: Callable[[str], None]) -> None:
+        instance = driver.context.instance
+        self._get_start(instance.group, instance.epoch).watchers[instance.name] = on_problem
+
     async def admit(self, driver: Driver) -> None:
         group = driver.context.instance.group
         if (scope := self.find_scope(group)) is None:
@@ -150,8 +156,12 @@ class PackageGate:
         """Run the scripts that the start has left, because apt was running or the agent was restarted."""
         start = self._get_start(scope.name, scope.group.status.assignment.epoch)
         async with start.lock:
-            gap = None if start.has_failed else await self.measure(scope)
-            if gap and any(gap.installed[name].is_complete for name in gap.ahead) and self._holds.age() is None:
+            if self._holds.age() is not None or (gap := await self.measure(scope)) is None:
+                return
+            if start.has_failed:
+                if not gap.ahead:  # An administrator has finished or undone the upgrade.
+                    self._conclude(scope.name, start, Outcome())
+            elif any(gap.installed[name].is_complete for name in gap.ahead):
                 start.is_pending = False
                 self._conclude(scope.name, start, await self.request(Request(requests.MIGRATE, scope.name)))
 
@@ -179,6 +189,8 @@ class PackageGate:
         start.is_pending, start.has_failed = False, bool(outcome.problem)
         if outcome.problem:
             self.report("PackageUpdateFailed", group, outcome.problem)
+        for on_problem in start.watchers.values():
+            on_problem(outcome.problem)
         return outcome.problem
 
     async def _wait(self, driver: Driver, request: Request, message: str) -> Outcome:

@@ -66,8 +66,15 @@ class Job:
         """Make sure that no package is too old for the data, and record the newer ones before they start."""
         group, gap = self._request.group, tracker.measure()
         refusal, permission = (find(self._config, group) for find in (requests.refusal_file, requests.permission_file))
-        is_allowed = read_or_empty(permission) == _encode_refusal(gap)
+        permitted = read_or_empty(permission)
+        is_allowed = permitted == _encode_refusal(gap)
         permission.unlink(missing_ok=True)
+        for name in gap.ahead:
+            if permitted == _encode_failed_script(name, gap.installed[name]):
+                tracker.finish(name, gap.installed[name].version)
+                self.changes.append(
+                    msg("upgrades.script_skipped", "an operator declared the script of {package} finished", package=name)
+                )
         if gap.too_old and is_allowed:
             tracker.lower(gap.too_old)
             self.changes.append(
@@ -150,6 +157,8 @@ class Job:
         options = commands.Options(environment={**installer.environment(), **variables}, capture=False, cwd="/")
         listed = _list({name: package.version})
         if commands.run([wrapper, "configure"], timeout=commands.UNTIL_STALLED, check=False, **options).status:
+            refusal = requests.refusal_file(self._config, self._request.group)
+            replace_file(refusal, _encode_failed_script(name, package), durable=False)
             raise Refused(
                 msg(
                     "upgrades.script_failed",
@@ -301,6 +310,10 @@ def _find_missing(versions: Mapping[str, str]) -> dict[str, str]:
 
 def _encode_refusal(gap: Gap) -> bytes:
     return dataclass_json.encode(Refusal({name: gap.installed[name].version for name in gap.too_old}, gap.too_old))
+
+
+def _encode_failed_script(name: str, package: Installed) -> bytes:
+    return dataclass_json.encode(Refusal({name: package.version}, {}))
 
 
 def _list(versions: Mapping[str, str]) -> str:

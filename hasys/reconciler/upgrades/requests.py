@@ -61,6 +61,7 @@ def permission_file(config: NodeConfig, group: str) -> Path:
 class Refusal:
     installed: Mapping[str, str]
     needed: Mapping[str, str]
+    """It is empty if the postponed script of the installed version has failed."""
 
 
 async def run_job(config: NodeConfig, request: Request) -> Outcome:

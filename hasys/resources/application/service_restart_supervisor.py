@@ -191,8 +191,11 @@ class SupervisedDriver(Driver):
         elif running and await self._service.has_unfinished_start():
             running = False  # If it counted as running, its monitors would restart it in the middle of a recovery.
         self._has_run = True
-        if self._gate and not running:
-            await self._gate.admit(self)
+        if self._gate:
+            self._gate.watch(self, self._set_script_problem)
+            if not running:
+                self._script_problem = ""
+                await self._gate.admit(self)
         while True:
             try:
                 result = await (self._watch_until_exit() if running else self._start_and_watch())
@@ -239,6 +242,11 @@ class SupervisedDriver(Driver):
         if problem is not None:
             self._script_problem = problem
         return problem is not None
+
+    def _set_script_problem(self, problem: str) -> None:
+        self._script_problem = problem
+        if self.condition.state is State.RUNNING:
+            self._update_condition_from_status()
 
     async def wait_for_repair(self) -> bool:
         return self._gate is not None and await self._gate.wait_for_repair(self)

@@ -240,3 +240,15 @@ async def test_standby_asks_to_take_back_a_version_that_the_active_has_left(tmp_
 def test_standby_finishes_an_upgrade_that_is_ahead_of_the_data() -> None:
     gap = Gap({"ledger": Installed("2.0-1", "1.0-1", is_complete=False)}, {"ledger": OLD})
     assert gap.lagging == {"ledger": "2.0-1"}
+
+
+async def test_script_that_fails_after_the_start_degrades_the_units(tmp_path: Path) -> None:
+    gate, problems = Gate(tmp_path, "2.0-1", OLD), list[str]()
+    gate.group.status.phase, gate.problem = "Degraded", "it failed"
+    gate.update()
+    gate.watch(unit("db"), problems.append)
+    await gate.follow(3 * VERSION_CHECK_SECONDS)
+    assert (gate.actions, problems) == ([MIGRATE], ["it failed"])
+    gate.data = NEW
+    await gate.follow(2 * VERSION_CHECK_SECONDS)
+    assert problems == ["it failed", ""]

@@ -183,3 +183,17 @@ def test_takeover_finishes_an_interrupted_upgrade_before_it_migrates(site: Site,
     n1, n2 = nodes
     n2.sh(f"dpkg --unpack {site.publish('2.0-1')}")
     assert (take_over(n1, n2), n2.package, site.migrations) == ("", "2.0-1 install ok installed", ["1.0-1"])
+
+
+def test_operator_declares_a_failed_script_finished(
+    site: Site,
+    nodes: tuple[Node, Node],
+    hasys: Run,  # noqa: F811
+) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", "false")
+    n2.upgrade()
+    assert has_message(take_over(n1, n2), "upgrades.script_failed")
+    output = hasys("data", "downgrade", "app", "--config", n2.config.path, "--yes").output
+    assert has_message(output, "cli_downgrade.script_skipped")
+    assert take_over(n2, n2) == ""
