@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 
 import anyio
@@ -44,6 +44,7 @@ class _Start:
     """Whether a script has failed. Only another start repeats it."""
     refusal: str = ""
     refused_until: float = 0.0
+    confirmed: Mapping[str, str] = field(default_factory=dict)
     watchers: dict[str, Callable[[str], None]] = field(default_factory=dict)
     """For each resource, the function that shows a script's problem in its condition."""
 
@@ -164,6 +165,9 @@ class PackageGate:
             elif any(gap.installed[name].is_complete for name in gap.ahead):
                 start.is_pending = False
                 self._conclude(scope.name, start, await self.request(Request(requests.MIGRATE, scope.name)))
+            elif scope.group.status.phase == "Running" and gap.unproven not in ({}, start.confirmed):
+                start.confirmed = gap.unproven
+                await self.request(Request(requests.CONFIRM, scope.name, versions=gap.unproven))
 
     async def wait_for_repair(self, driver: Driver) -> bool:
         group = driver.context.instance.group

@@ -55,7 +55,12 @@ class Job:
             self._restrict(request.restrictions)
         elif scope := self._scopes.get(request.group):
             tracker = Tracker(self._config.data_dir, scope)
-            actions = {requests.ADMIT: self._admit, requests.MIGRATE: self._migrate, requests.REVERT: self._revert}
+            actions = {
+                requests.ADMIT: self._admit,
+                requests.MIGRATE: self._migrate,
+                requests.CONFIRM: self._confirm,
+                requests.REVERT: self._revert,
+            }
             actions[request.action](tracker)
         else:  # The agent has not saved the group yet. Success would admit any version.
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(self._config.object_cache_file))
@@ -84,7 +89,7 @@ class Job:
                     packages=_list(gap.too_old),
                 )
             )
-        elif gap.too_old and self._request.may_install and not self._find_downgraded(gap.too_old):
+        elif gap.too_old and self._may_install(gap):
             self._install(gap.too_old, overrides_holds=True, is_takeover=True)
         if (gap := tracker.measure()).too_old:
             replace_file(refusal, _encode_refusal(gap), durable=False)
@@ -141,6 +146,15 @@ class Job:
             commands.run(
                 ["dpkg", "--triggers-only", "--pending"], timeout=commands.UNTIL_STALLED, check=False, **options
             )
+
+    def _confirm(self, tracker: Tracker) -> None:
+        if tracker.scope.list_started_units(self._records):
+            tracker.confirm(self._request.versions)
+
+    def _may_install(self, gap: Gap) -> bool:
+        """A failure on another node does not count against a version that has run before."""
+        is_proven = all(gap.data[name].proven == version for name, version in gap.too_old.items())
+        return (self._request.may_install or is_proven) and not self._find_downgraded(gap.too_old)
 
     def _have_units_settled(self, scope: Scope) -> bool:
         states = (systemd.show(unit, "ActiveState")["ActiveState"] for unit in scope.list_started_units(self._records))

@@ -13,7 +13,8 @@ from hasys.model.coded_messages import msg
 from hasys.util import async_commands, dataclass_json
 from hasys.util.files import read_or_empty, replace_file
 
-ADMIT, MIGRATE, FOLLOW, RESTRICT, REVERT = "admit", "migrate", "follow", "restrict", "revert"
+ADMIT, MIGRATE, CONFIRM = "admit", "migrate", "confirm"
+FOLLOW, RESTRICT, REVERT = "follow", "restrict", "revert"
 LOG_NAME = "hasys-packages"
 LOG_COMMAND = f"journalctl -t {LOG_NAME}"
 JOB_TIMEOUT_SECONDS = 6 * 3600.0

@@ -252,3 +252,12 @@ async def test_script_that_fails_after_the_start_degrades_the_units(tmp_path: Pa
     gate.data = NEW
     await gate.follow(2 * VERSION_CHECK_SECONDS)
     assert problems == ["it failed", ""]
+
+
+@pytest.mark.parametrize(("phase", "actions"), [("Running", [requests.CONFIRM]), ("Degraded", [])])
+async def test_active_records_once_that_a_new_version_runs(tmp_path: Path, phase: str, actions: list[str]) -> None:
+    gate = Gate(tmp_path, "2.0-1", NEW)
+    gate.group.status.phase = phase
+    gate.update()
+    await gate.follow(4 * VERSION_CHECK_SECONDS)
+    assert gate.actions == actions

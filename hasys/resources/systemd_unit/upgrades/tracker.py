@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from hasys.api.schema.differences import reference_node
@@ -44,6 +44,15 @@ class Gap:
             name: self.data[name].version
             for name in self.ahead
             if self.installed[name].version == self.data[name].rejected
+        }
+
+    @property
+    def unproven(self) -> dict[str, str]:
+        """The installed versions of the data that exclude older ones, but with which the group was not seen running."""
+        return {
+            name: package.version
+            for name, package in self.installed.items()
+            if (data := self.data[name]).minimum and package.version == data.version == data.configured != data.proven
         }
 
     @property
@@ -113,6 +122,12 @@ class Tracker:
         with notes.editing(self._data_dir, self.scope.uid) as own, self._editing(own) as data:
             if name in data:
                 data[name] = data[name].finish(version)
+
+    def confirm(self, versions: Mapping[str, str]) -> None:
+        """Record that the group has run with these versions."""
+        with notes.editing(self._data_dir, self.scope.uid) as own, self._editing(own) as data:
+            for name in versions.keys() & data.keys():
+                data[name] = replace(data[name], proven=versions[name])
 
     def lower(self, names: Collection[str]) -> None:
         """Declare that the data suits the versions of these packages on this node."""

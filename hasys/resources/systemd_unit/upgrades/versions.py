@@ -34,6 +34,8 @@ class DataVersion:
     """Identifies the scripts of ``version``, or is "" if they are unknown."""
     rejected: str = ""
     """The version from which an administrator has gone back, until the data meets a newer one than ``version``."""
+    proven: str = ""
+    """The version with which the group was last seen running after a possible migration."""
 
     def meet(self, version: str, digest: str) -> DataVersion:
         """Return the state once a version may touch the data.

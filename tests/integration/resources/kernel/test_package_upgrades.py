@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, REVERT, Restriction
+from hasys.reconciler.upgrades.requests import ADMIT, CONFIRM, FOLLOW, MIGRATE, RESTRICT, REVERT, Restriction
 from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401
 from tests.support.messages import has_message
 from tests.support.package_nodes import Node, Site
@@ -197,3 +197,11 @@ def test_operator_declares_a_failed_script_finished(
     output = hasys("data", "downgrade", "app", "--config", n2.config.path, "--yes").output
     assert has_message(output, "cli_downgrade.script_skipped")
     assert take_over(n2, n2) == ""
+
+
+def test_version_that_has_run_is_installed_despite_a_failure_elsewhere(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    assert n1.request(CONFIRM, versions={"ledger": "2.0-1"}).problem == ""
+    assert (n2.request(ADMIT, may_install=False).problem, n2.package) == ("", "2.0-1 install ok installed")
