@@ -20,6 +20,7 @@ from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT,
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.kind_registration import PreprovisionedDriver
+from hasys.resources.systemd_unit.upgrades import packages
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
@@ -261,3 +262,19 @@ async def test_active_records_once_that_a_new_version_runs(tmp_path: Path, phase
     gate.update()
     await gate.follow(4 * VERSION_CHECK_SECONDS)
     assert gate.actions == actions
+
+
+def test_only_packages_that_can_migrate_this_data_belong_to_a_group(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    owners = {"apache2", "php8.2-fpm", "mariadb-server"}
+    monkeypatch.setattr(packages, "_find_owners", lambda paths: owners)
+    monkeypatch.setattr(packages, "DBCONFIG_SETTINGS", tmp_path)
+    for name, server in (("local", "localhost"), ("remote", "db.example.org")):
+        (tmp_path / f"{name}.conf").write_text(f"dbc_install='true'\ndbc_dbtype='mysql'\ndbc_dbserver='{server}'\n")
+    installed = {
+        name: Installed("1", "1", source=name.partition("-")[0])
+        for name in (*owners, "mariadb-client", "local", "remote")
+    }
+    scope = Scope(pb.Group(), {"db": "mariadb.service"}, ("/var/lib/mysql",), ())
+    assert packages.find_packages(scope, installed) == ["mariadb-server", "local"]

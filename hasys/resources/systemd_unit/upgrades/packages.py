@@ -11,6 +11,7 @@ from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util import commands
 from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
+from hasys.util.install_hints import APT, detect_package_manager
 
 DPKG_DIR = Path("/var/lib/dpkg")
 DBCONFIG_SETTINGS, DBCONFIG_SHARE = Path("/etc/dbconfig-common"), Path("/usr/share/dbconfig-common")
@@ -24,13 +25,17 @@ _COMPLETE_STATES = ("installed", "triggers-pending", "triggers-awaited")
 _UNIT_DIRECTORIES = ("/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system")
 _DATABASE_UNITS = {"mysql": ("mariadb", "mysql"), "pgsql": ("postgresql",)}
 """For each type of server that dbconfig-common supports, the beginnings of its units' names."""
-_DBCONFIG_SETTING = re.compile(r"^dbc_(install|dbtype|basepath)=['\"]?([^'\"\n]*)", re.MULTILINE)
-_NO_SERVICE = re.compile(r"hasys(-.*)?|base-files|filesystem|systemd|.*-(doc|dev|devel|libs)|lib.*\d[a-z]?")
+_LOCAL_HOSTS = ("", "localhost", "127.0.0.1", "::1")
+_DBCONFIG_SETTING = re.compile(r"^dbc_(install|dbtype|dbserver|basepath)=['\"]?([^'\"\n]*)", re.MULTILINE)
+_NO_SERVICE = re.compile(
+    r"(hasys|apache2|httpd|nginx|php[0-9.]{0,8})(-.*)?|base-files|filesystem|systemd|postgresql-common"
+    r"|.*-(doc|dev|devel|libs|client|client-core)|lib.*\d[a-z]?"
+)
 """The packages that own a unit or a directory of a group, or share a source with one, but never touch its data."""
 
 
 def uses_dpkg() -> bool:
-    return (DPKG_DIR / "status").exists()
+    return detect_package_manager() == APT
 
 
 def read_installed(names: Collection[str] | None = None) -> dict[str, Installed]:
@@ -87,7 +92,8 @@ def _find_clients(scope: Scope) -> set[str]:
     for file in DBCONFIG_SETTINGS.glob("*.conf"):
         settings = dict(_DBCONFIG_SETTING.findall(read_or_empty(file, MAX_TEXT_BYTES).decode(errors="replace")))
         is_in_directory = any(map(Path(settings.get("basepath", "")).is_relative_to, scope.mount_points))
-        if settings.get("install") == "true" and (settings.get("dbtype") in types or is_in_directory):
+        is_in_server = settings.get("dbtype") in types and settings.get("dbserver", "") in _LOCAL_HOSTS
+        if settings.get("install") == "true" and (is_in_server or is_in_directory):
             clients.add(file.stem.partition("_")[0])  # A package with several instances has a file for each.
     return clients
 
