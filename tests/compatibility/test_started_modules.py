@@ -43,7 +43,7 @@ def module_output(*argv: str) -> str:
         ("hasys node job", "STEP ID COMMAND"),
         ("hasys.cli.boot_hook", "config"),
         ("hasys.node.compose", "directory"),
-        ("hasys.cli.package_hook", "config begin end pids --frontend"),
+        ("hasys.cli.package_hook", "config begin end configured pids --frontend --package"),
         ("hasys.reconciler.upgrades.job", "config request"),
     ],
 )

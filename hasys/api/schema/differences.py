@@ -101,10 +101,12 @@ def _covers(acceptance: pb.DifferenceAcceptance, difference: pb.Difference, node
 
 
 def fact_fingerprint(fact: pb.Fact) -> str:
-    """Return a short identifier of a fact. Settings and dates are left out, because the digest covers them."""
-    return _fingerprint(
-        sorted(item for item in fact.attributes.items() if not item[0].startswith(("portable", *VALIDITY)))
-    )
+    """Return a short identifier of a fact. Settings and dates are left out, because the digest covers them.
+
+    So are a package's hold and pins, which earlier releases did not report when they stored an acceptance.
+    """
+    attributes = (item for item in fact.attributes.items() if item[0] not in ("hold", "pins"))
+    return _fingerprint(sorted(item for item in attributes if not item[0].startswith(("portable", *VALIDITY))))
 
 
 def difference_fingerprint(difference: pb.Difference) -> str:

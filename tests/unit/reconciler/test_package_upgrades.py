@@ -11,6 +11,7 @@ import anyio
 import pytest
 
 from hasys.api.schema import kinds
+from hasys.api.schema.differences import fact_fingerprint
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.upgrades import requests
@@ -278,3 +279,8 @@ def test_only_packages_that_can_migrate_this_data_belong_to_a_group(
     }
     scope = Scope(pb.Group(), {"db": "mariadb.service"}, ("/var/lib/mysql",), ())
     assert packages.find_packages(scope, installed) == ["mariadb-server", "local"]
+
+
+def test_hold_or_pin_does_not_end_an_accepted_difference() -> None:
+    before, after = ({"version": "1.0-1"} | extra for extra in ({}, {"hold": "yes", "pins": "version 1.* 1001"}))
+    assert fact_fingerprint(pb.Fact(attributes=before)) == fact_fingerprint(pb.Fact(attributes=after))
