@@ -271,14 +271,14 @@ def test_only_packages_that_can_migrate_this_data_belong_to_a_group(
     owners = {"apache2", "php8.2-fpm", "mariadb-server"}
     monkeypatch.setattr(packages, "_find_owners", lambda paths: owners)
     monkeypatch.setattr(packages, "DBCONFIG_SETTINGS", tmp_path)
-    for name, server in (("local", "localhost"), ("remote", "db.example.org")):
+    for name, server in (("local", "localhost"), ("moving", "192.0.2.1"), ("remote", "db.example.org")):
         (tmp_path / f"{name}.conf").write_text(f"dbc_install='true'\ndbc_dbtype='mysql'\ndbc_dbserver='{server}'\n")
     installed = {
         name: Installed("1", "1", source=name.partition("-")[0])
-        for name in (*owners, "mariadb-client", "local", "remote")
+        for name in (*owners, "mariadb-client", "local", "moving", "remote")
     }
-    scope = Scope(pb.Group(), {"db": "mariadb.service"}, ("/var/lib/mysql",), ())
-    assert packages.find_packages(scope, installed) == ["mariadb-server", "local"]
+    scope = Scope(pb.Group(), {"db": "mariadb.service"}, ("/var/lib/mysql",), (), ("192.0.2.1",))
+    assert packages.find_packages(scope, installed) == ["mariadb-server", "local", "moving"]
 
 
 def test_hold_or_pin_does_not_end_an_accepted_difference() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import socket
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
@@ -88,11 +89,11 @@ def _find_clients(scope: Scope) -> set[str]:
     units = scope.units.values()
     types = {kind for kind, prefixes in _DATABASE_UNITS.items() if any(unit.startswith(prefixes) for unit in units)}
     types.update("pgsql" for _ in scope.databases)
-    clients = set()
+    clients, servers = set(), (*_LOCAL_HOSTS, socket.gethostname(), *scope.addresses)
     for file in DBCONFIG_SETTINGS.glob("*.conf"):
         settings = dict(_DBCONFIG_SETTING.findall(read_or_empty(file, MAX_TEXT_BYTES).decode(errors="replace")))
         is_in_directory = any(map(Path(settings.get("basepath", "")).is_relative_to, scope.mount_points))
-        is_in_server = settings.get("dbtype") in types and settings.get("dbserver", "") in _LOCAL_HOSTS
+        is_in_server = settings.get("dbtype") in types and settings.get("dbserver", "") in servers
         if settings.get("install") == "true" and (is_in_server or is_in_directory):
             clients.add(file.stem.partition("_")[0])  # A package with several instances has a file for each.
     return clients

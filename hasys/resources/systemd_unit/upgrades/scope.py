@@ -21,6 +21,8 @@ class Scope:
     """The unit of each SystemdUnit resource."""
     mount_points: tuple[str, ...]
     databases: tuple[DataComment, ...]
+    addresses: tuple[str, ...] = ()
+    """The virtual IPs and DNS names of the group."""
 
     @property
     def name(self) -> str:
@@ -36,17 +38,21 @@ class Scope:
 
 
 def find_scope(node: str, group: pb.Group, resources: Iterable[Resource]) -> Scope | None:
-    units, mount_points, databases = {}, [], []
+    units, mount_points, databases, addresses = {}, [], [], []
     for resource in resources:
         if isinstance(resource, pb.SystemdUnit):
             units[resource.metadata.name] = resource.spec.unit
+        elif isinstance(resource, pb.VirtualIP):
+            addresses.append(resource.spec.address.partition("/")[0])
+        elif isinstance(resource, pb.DnsName):
+            addresses.append(resource.spec.name)
         elif mount_point := resource_kind(resource).mount_point:
             mount_points.append(mount_point(resource))
         elif open_comment := implementation_of(resource).open_comment:
             databases.append(open_comment(resource))
     is_member = any(member.name == node for member in group.spec.nodes)
     if is_member and units and (mount_points or databases):
-        return Scope(group, units, tuple(sorted(mount_points)), tuple(databases))
+        return Scope(group, units, tuple(sorted(mount_points)), tuple(databases), tuple(addresses))
     return None
 
 
