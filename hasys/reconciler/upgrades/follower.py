@@ -74,7 +74,10 @@ class PackageFollower:
         if group.status.phase != "Running" or node.status.state != "Ready":
             return
         gap = await self._gate.measure(scope) if (scope := self._gate.find_scope(name)) else None
-        await self._send(Request(requests.REVERT, name, versions=gap.rejected if gap else {}))
+        # The notes of a Standby that cannot read the record may be outdated, so the comparison must agree.
+        theirs = {package: active["version"] for package, _, active, _ in _list_differences(group, self._node)}
+        rejected = dict(gap.rejected.items() & theirs.items()) if gap else {}
+        await self._send(Request(requests.REVERT, name, versions=rejected))
         accepted = {item.key for item in differences.evaluate(group) if item.node == self._node and item.acceptance}
         # The comparison also has libraries and interpreters, which a group that runs here may use.
         is_idle = all(other.status.assignment.node != self._node for other in self._cache.groups.values())

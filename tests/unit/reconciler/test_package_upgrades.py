@@ -236,6 +236,9 @@ async def test_installation_ends_a_refusal_that_left_no_file(tmp_path: Path) -> 
 async def test_standby_asks_to_take_back_a_version_that_the_active_has_left(tmp_path: Path) -> None:
     gate = Gate(tmp_path, "2.0-1", NEW.lower("1.0-1", "a"), active="n2")
     await gate.follow(4 * VERSION_CHECK_SECONDS)
+    assert gate.actions == []  # The Active may have been upgraded again.
+    gate.differ({"version": "2.0-1"}, {"version": "1.0-1"})
+    await gate.follow(4 * VERSION_CHECK_SECONDS)
     assert gate.actions == [requests.REVERT]
 
 

@@ -114,6 +114,7 @@ class Tracker:
                             data[name] = data[name].finish(package.version)
             kept = {name: version for name, version in own.downgraded.items() if not order.get(name)}
             own.downgraded = kept | {name: before[name].version for name in lowered}
+            own.followed = {name: version for name, version in own.followed.items() if name not in lowered}
             own.seen = {**own.seen, **installed}  # A removal may be the first half of a downgrade.
             own.is_on_data = has_data if begins_run else own.is_on_data and has_data
 
