@@ -78,7 +78,9 @@ class Job:
             if permitted == _encode_failed_script(name, gap.installed[name]):
                 tracker.finish(name, gap.installed[name].version)
                 self.changes.append(
-                    msg("upgrades.script_skipped", "an operator declared the script of {package} finished", package=name)
+                    msg(
+                        "upgrades.script_skipped", "an operator declared the script of {package} finished", package=name
+                    )
                 )
         if gap.too_old and is_allowed:
             tracker.lower(gap.too_old)
@@ -288,7 +290,9 @@ class Job:
         if changed := {name: new.version for name, new in after.items() if new.is_complete and new != before.get(name)}:
             self.changes.append(msg("upgrades.installed", "installed {packages}", packages=_list(changed)))
             with notes.editing(self._config.data_dir, self._uid) as own:
-                upgraded = {name: new for name, new in changed.items() if name in before and new != before[name].version}
+                upgraded = {
+                    name: new for name, new in changed.items() if name in before and new != before[name].version
+                }
                 own.followed = {**own.followed, **upgraded}
 
     def _find_downgraded(self, versions: Mapping[str, str]) -> set[str]:

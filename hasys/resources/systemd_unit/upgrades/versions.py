@@ -58,7 +58,9 @@ class DataVersion:
     def lower(self, version: str, digest: str) -> DataVersion:
         """Return the state after an administrator has gone back to a version. Older ones remain forbidden."""
         minimum = version if self.forbids(version) else self.minimum
-        return DataVersion(version, version, minimum, digest, self.rejected if version == self.version else self.version)
+        return DataVersion(
+            version, version, minimum, digest, self.rejected if version == self.version else self.version
+        )
 
     def finish(self, version: str) -> DataVersion:
         """Return the state after the script of a version has finished on the data."""

@@ -149,7 +149,9 @@ def test_start_does_not_wait_for_the_lock_of_apt(site: Site, nodes: tuple[Node, 
     assert (n2.request(MIGRATE).problem, site.migrations) == ("", ["1.0-1"])
 
 
-def test_downgrade_to_another_revision_still_forbids_the_version_before_it(site: Site, nodes: tuple[Node, Node]) -> None:
+def test_downgrade_to_another_revision_still_forbids_the_version_before_it(
+    site: Site, nodes: tuple[Node, Node]
+) -> None:
     n1, n2 = nodes
     for version in ("2.0-1", "2.0-2"):
         site.publish(version)
