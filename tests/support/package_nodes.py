@@ -83,6 +83,8 @@ class Node:
             "etc/apt/sources.list": f"deb [trusted=yes] file:{site.repository} ./\n",
             "etc/apt/apt.conf": f'Dir::State "{self.root}"; Dir::Cache "{self.root}/cache"; APT::Sandbox::User "root";'
             f'Dir::State::status "/var/lib/dpkg/status"; DPkg::Path "{self.root}/bin:/usr/sbin:/usr/bin:/sbin:/bin";',
+            # apt takes an index of the same size and the same second for the one that it has cached.
+            "etc/apt/apt.conf.d/no-cache": 'Dir::Cache::pkgcache ""; Dir::Cache::srcpkgcache "";',
             "bin/systemctl": _SYSTEMCTL.format(directory=self.root),
         }
         for path, text in files.items():
