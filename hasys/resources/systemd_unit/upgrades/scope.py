@@ -38,18 +38,16 @@ class Scope:
 
 
 def find_scope(node: str, group: pb.Group, resources: Iterable[Resource]) -> Scope | None:
-    units, mount_points, databases, addresses = {}, [], [], []
+    units, mount_points, databases, addresses = {}, [], [], list[str]()
     for resource in resources:
         if isinstance(resource, pb.SystemdUnit):
             units[resource.metadata.name] = resource.spec.unit
-        elif isinstance(resource, pb.VirtualIP):
-            addresses.append(resource.spec.address.partition("/")[0])
-        elif isinstance(resource, pb.DnsName):
-            addresses.append(resource.spec.name)
         elif mount_point := resource_kind(resource).mount_point:
             mount_points.append(mount_point(resource))
         elif open_comment := implementation_of(resource).open_comment:
             databases.append(open_comment(resource))
+        elif claims := resource_kind(resource).claims:
+            addresses += (value for field, value in claims(resource).items() if field in ("address", "name"))
     is_member = any(member.name == node for member in group.spec.nodes)
     if is_member and units and (mount_points or databases):
         return Scope(group, units, tuple(sorted(mount_points)), tuple(databases), tuple(addresses))
