@@ -20,15 +20,11 @@ from hasys.lease.wire import derive_key
 from hasys.model.errors import TimedOut, Unavailable
 from tests.support.certs import CertificateFiles, ClusterCa, issue, make_ca
 from tests.support.fork_server import Process, shared_fork_server
+from tests.support.ports import free_subnet
 
 NAMES = ("n1", "n2", "n3")
 CLIENT = "client"
 CLUSTER = "chaos"
-
-
-def random_subnet() -> str:
-    """Return a random three-octet prefix in 127/8, so that concurrent runs use different addresses."""
-    return f"127.{secrets.choice(range(96, 120))}.{secrets.randbelow(250) + 1}"
 
 
 class StoreCluster:
@@ -36,7 +32,7 @@ class StoreCluster:
 
     def __init__(self, directory: Path, *, network: str = "") -> None:
         self.directory = directory
-        self.network = network or random_subnet()
+        self.network = network or free_subnet()
         self.views: dict[str, dict[str, str]] = {}
         """For each viewer (a node or the client), the address it uses for each node if that is not the node's own."""
         self._processes: dict[str, Process] = {}

@@ -1,4 +1,4 @@
-"""Allocate ports for servers that a test is about to start, or on which a test needs no listener."""
+"""Allocate ports and addresses for servers that a test is about to start, or on which a test needs no listener."""
 
 from __future__ import annotations
 
@@ -8,6 +8,9 @@ from functools import cache
 
 FIRST_PORT, BLOCK_COUNT, BLOCK_SIZE = 22000, 50, 200
 """The range is below the kernel's ephemeral ports (``ip_local_port_range``), so no outgoing connection can take one."""
+FIRST_SUBNET_BLOCK = 96
+
+_subnets = itertools.cycle(range(1, 251))
 
 
 def free_port() -> int:
@@ -24,9 +27,20 @@ def free_ports(count: int) -> list[int]:
     return [free_port() for _ in range(count)]
 
 
+def free_subnet() -> str:
+    """Return a three-octet prefix in 127/8, for servers with fixed ports. No other test process is given the same."""
+    return f"127.{FIRST_SUBNET_BLOCK + _reserve_block()}.{next(_subnets)}"
+
+
 @cache
 def _port_block() -> itertools.cycle[int]:
-    """Reserve a block of ports for this process and return an endless iterator over it.
+    first = FIRST_PORT + _reserve_block() * BLOCK_SIZE
+    return itertools.cycle(range(first, first + BLOCK_SIZE))
+
+
+@cache
+def _reserve_block() -> int:
+    """Reserve a block of ports and subnets for this process, and return its number.
 
     The reservation is an abstract socket name in the network namespace, which is released when the process exits.
     """
@@ -38,7 +52,7 @@ def _port_block() -> itertools.cycle[int]:
             reservation.close()
             continue
         reservation.detach()
-        return itertools.cycle(range(FIRST_PORT + block * BLOCK_SIZE, FIRST_PORT + (block + 1) * BLOCK_SIZE))
+        return block
     raise OSError(f"{BLOCK_COUNT} processes of tests hold all ports")
 
 

@@ -43,11 +43,11 @@ from hasys.util.tls import NO_CHECK_TIME, tls_context
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manager_enrollment import manager_object
-from tests.chaos.cluster import random_subnet
 from tests.support.aged_certificates import days_left, set_days_left
 from tests.support.cli.fixtures import Run
 from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.messages import has_message, pattern
+from tests.support.ports import free_subnet
 
 NAMES = ("n1", "n2", "w")
 
@@ -56,7 +56,7 @@ class Members:
     """The servers n1 and n2, which have the CA key, and the witness w."""
 
     def __init__(self, hasys: Run, root: Path) -> None:
-        network, self.root, self.original = random_subnet(), root, root / "original"
+        network, self.root, self.original = free_subnet(), root, root / "original"
         options = [f"--{'witness' if n == 'w' else 'node'}={n}={network}.{i}" for i, n in enumerate(NAMES, 1)]
         assert hasys("init", "--cluster", "shop", *options, "--out", self.original).exit_code == 0
         for name in NAMES:

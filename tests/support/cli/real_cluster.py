@@ -11,9 +11,9 @@ from pathlib import Path
 
 from click.testing import Result
 
-from tests.chaos.cluster import random_subnet
 from tests.support.cli.fixtures import Run
 from tests.support.fork_server import Process, shared_fork_server
+from tests.support.ports import free_subnet
 
 STORES = ("n1", "n2", "w")
 TIMEOUT_SECONDS = 20.0
@@ -26,7 +26,7 @@ class RealCluster:
 
     hasys: Run
     directory: Path
-    network: str = field(default_factory=random_subnet)
+    network: str = field(default_factory=free_subnet)
     processes: dict[str, Process] = field(default_factory=dict)
     names: list[str] = field(default_factory=lambda: list(STORES))
     init_options: tuple[object, ...] = ()
