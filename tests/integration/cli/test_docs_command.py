@@ -59,10 +59,10 @@ def test_former_page_names_are_accepted_in_full_and_by_base_name() -> None:
 
 
 def test_unknown_page_is_refused_with_hint_to_list_pages(hasys: Run) -> None:
-    result = hasys("docs", "../pyproject")
+    result = hasys("docs", "../CONTRIBUTING")
     assert (result.exit_code, result.stderr) == (
         1,
-        f"hasys: {english('cli_docs.page_not_found', page=repr('../pyproject'))}\n",
+        f"hasys: {english('cli_docs.page_not_found', page=repr('../CONTRIBUTING'))}\n",
     )
 
 
