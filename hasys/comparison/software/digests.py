@@ -74,7 +74,7 @@ class SoftwareDigests:
         summary, rest = _load(file)
         if self._remaining > 0 and summary.visited <= self._spare_entries:
             self._spare_entries -= summary.visited
-        elif summary.digest and not self._is_sweep_due(file, summary) and not _has_changed(summary, excluded):
+        elif summary.digest and not self._is_sweep_due(file, summary) and not _has_changed(path, summary, excluded):
             return summary
         started = self._clock()
         try:
@@ -164,11 +164,11 @@ def _checksum(content: bytes | memoryview) -> bytes:
     return b"%08x" % zlib.crc32(content)
 
 
-def _has_changed(summary: Summary, excluded: Collection[str]) -> bool:
+def _has_changed(root: str, summary: Summary, excluded: Collection[str]) -> bool:
     """A directory also changes with the logs and the data in it, which are no reason for a sweep."""
     return any(
         (not signature or _sign_path(directory) != signature)
-        and _sign_contents(listing.read_directory(directory, excluded)) != contents
+        and _sign_contents(listing.read_directory(root, directory, excluded)) != contents
         for directory, (signature, contents) in summary.directories.items()
     )
 

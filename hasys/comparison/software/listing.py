@@ -26,6 +26,11 @@ DIST_INFO = ".dist-info"
 ALTERNATIVES = "/etc/alternatives/"
 TRANSIENT_NAME = re.compile(r"__pycache__|lost\+found|.*\.(pid|out|log([.-][\d-]+)?(\.gz)?|(dpkg|ucf)-\w+|quarantine)")
 DATA_DIRECTORIES = frozenset(("log", "logs", "tmp", "temp", "work", "cache", "data", "var", "uploads"))
+_SOURCE_DIRECTORIES = frozenset(("vendor", "src", "lib", "classes"))
+_MODULE_NAMES = frozenset(("log", "cache", "data", "var"))
+"""The names of data directories that are also common for modules, such as vendor/psr/log."""
+_GENERATED_CODE = ("/var/cache", "/bootstrap/cache", "/storage/framework")
+"""Symfony and Laravel compile their configuration and templates into these directories on each node."""
 LIBRARY_DIRECTORIES = frozenset(("node_modules", "site-packages", "dist-packages"))
 """An installer fills these directories, so every file in them is a part of the program."""
 _CODE_SUFFIXES = frozenset((
@@ -87,7 +92,16 @@ def is_ignored(name: str) -> bool:
     return name in _LOCAL_NAMES or "hasys" in name or bool(TRANSIENT_NAME.fullmatch(name))
 
 
-def read_directory(directory: str, excluded: Collection[str]) -> Contents:
+def _is_data_directory(root: str, path: str) -> bool:
+    """Return whether a program writes to a directory, so that even code in it is not a part of the program."""
+    parent, name = os.path.split(path)
+    if name not in _MODULE_NAMES or path.endswith(_GENERATED_CODE):
+        return name in DATA_DIRECTORIES or path.endswith(_GENERATED_CODE)
+    is_among_sources = not _SOURCE_DIRECTORIES.isdisjoint(parent.removeprefix(os.path.dirname(root)).split("/"))
+    return not (is_among_sources or (parent != root and os.path.lexists(f"{path}/__init__.py")))
+
+
+def read_directory(root: str, directory: str, excluded: Collection[str]) -> Contents:
     """Return the program files and subdirectories, sorted. The ``excluded`` paths are not even accessed.
 
     Outside a library, a program's data can lie beside its code, so only code and the executables in bin count.
@@ -102,7 +116,7 @@ def read_directory(directory: str, excluded: Collection[str]) -> Contents:
             continue
         try:
             if entry.is_dir(follow_symlinks=False):
-                directories += [path] if is_library or name not in DATA_DIRECTORIES else []
+                directories += [path] if is_library or not _is_data_directory(root, path) else []
             elif (is_certain := is_library or is_code(name)) or is_bin:
                 info = entry.stat(follow_symlinks=False)
                 if stat.S_ISLNK(info.st_mode):
@@ -119,7 +133,7 @@ def walk(root: str, excluded: Collection[str]) -> Iterator[tuple[str, Contents]]
     """Yield the directories of a tree in an order that is the same on every node."""
     pending, visited = [root], 0
     while pending and visited < MAX_ENTRIES:
-        contents = read_directory(directory := pending.pop(), excluded)
+        contents = read_directory(root, directory := pending.pop(), excluded)
         visited += contents.visited
         pending += reversed(contents.directories)
         yield directory, contents

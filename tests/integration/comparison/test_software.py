@@ -137,6 +137,32 @@ def test_data_and_other_software_make_no_difference(tmp_path: Path, unit: str, f
     assert compare(n1, n2) == {}
 
 
+@pytest.mark.parametrize(
+    ("name", "is_code"),
+    [
+        ("vendor/psr/log/src/Logger.php", True),
+        ("src/cache/store.js", True),
+        ("WEB-INF/classes/com/acme/data/Order.class", True),
+        ("shop/data/__init__.py", True),
+        ("data/a.js", False),
+        ("var/cache/prod/Container.php", False),
+        ("bootstrap/cache/services.php", False),
+        ("storage/framework/views/a.php", False),
+        ("wp-content/cache/a.php", False),
+        ("src/var/cache/prod/Container.php", False),
+        ("src/bootstrap/cache/services.php", False),
+        ("src/public/uploads/a.js", False),
+    ],
+)
+def test_nested_directory_with_a_name_for_data_counts_only_among_sources(
+    tmp_path: Path, name: str, is_code: bool
+) -> None:
+    n1, n2 = create_pair(tmp_path / "src", "WorkingDirectory=/data/web\nExecStart=node .")
+    n1.write(f"/data/web/{name}", "2")
+    n2.write(f"/data/web/{name}", "1")
+    assert compare(n1, n2) == ({"software:/data/web": "the content differs"} if is_code else {})
+
+
 def test_differences_name_versions_and_leftovers(tmp_path: Path) -> None:
     n1, n2 = create_pair(tmp_path, "ExecStartPre=board\nExecStart=meter")
     n1.write(f"{NPM}/board/package.json", '{"version": "2.0.0"}')
@@ -260,10 +286,10 @@ class Tree:
         self.read: list[str] = []
         read_directory, hash_file = listing.read_directory, digests._hash_file
 
-        def note_listing(path: str, excluded: frozenset[str]) -> listing.Contents:
+        def note_listing(top: str, path: str, excluded: frozenset[str]) -> listing.Contents:
             self.listed.append(path)
             self.now += self.list_seconds
-            return read_directory(path, excluded)
+            return read_directory(top, path, excluded)
 
         def note_reading(file: listing.ProgramFile) -> str:
             self.read.append(os.path.relpath(file.path, self.path))

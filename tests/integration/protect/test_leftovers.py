@@ -104,6 +104,16 @@ async def test_data_and_adapted_scripts_that_both_nodes_have_are_not_replaced(tm
     assert read_tree(root) == own | program
 
 
+@pytest.mark.parametrize(("top", "directory"), [("web", "vendor/psr/log"), ("web", "src/cache"), ("src", "data")])
+async def test_nested_code_is_repaired_and_the_data_beside_it_stays(tmp_path: Path, top: str, directory: str) -> None:
+    code, data = {f"{directory}/a/old.php": "2", f"{directory}/a/new.php": "2"}, f"{directory}/app.db"
+    root = write(tmp_path / top, code | {data: "old"})
+    source = Source(root, programs=(str(root),))
+    write(root, {f"{directory}/a/old.php": "1", data: "current"})
+    await copy_files(source.plan(), source, print)
+    assert read_tree(root) == code | {data: "current"}
+
+
 async def test_other_distribution_is_copied_only_if_it_is_missing(tmp_path: Path) -> None:
     missing = describe_distribution("b-1", "ns/b.py")
     site = write(tmp_path / "dist-packages", describe_distribution("a-1", "ns/a.py", "ns/old/a.py") | missing)

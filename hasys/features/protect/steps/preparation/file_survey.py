@@ -119,13 +119,14 @@ class FileSurvey:
         if self._inventory.is_shared(root):
             return
         code = {file.path for file in list_files(root, self._files.boundaries)}
-        state = {f"{root}/{name}" for name in _STATE_DIRECTORIES}
+        with_code = {str(parent) for path in code for parent in Path(path).parents}
+        state = {f"{root}/{name}" for name in _STATE_DIRECTORIES} - with_code
         for path in self._walk(root, state):
             is_link = os.path.islink(path)
             if self._inventory.owners_of(path) or (is_link and os.readlink(path).startswith(ALTERNATIVES)):
                 continue
             if path in code or not path.endswith(_JOURNAL_SUFFIXES):
-                if path not in self.entries and os.path.basename(path) in _STATE_DIRECTORIES:
+                if path not in self.entries and path not in with_code and os.path.basename(path) in _STATE_DIRECTORIES:
                     self.optional.update([] if path == root or is_in_library(path) else [path])
                 self._record(path, root, path in code)
             if is_link and path in code:
