@@ -11,6 +11,7 @@ import os
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 
 from hasys.comparison import system_settings, user_lookup
 from hasys.comparison.config_text import significant_lines
@@ -65,6 +66,8 @@ _CODE_OR_CONFIGURATION = re.compile(
 _APPLICATION_ROOT = re.compile(r"/(opt|srv|usr/local)/(?!(s?bin|lib|libexec|etc|share)/)[^/]+(?=/)")
 _PROGRAM_NAME = re.compile(r"[\w./][\w./@+-]{0,4095}")
 _MODULE_PATHS = ("PYTHONPATH", "CLASSPATH", "NODE_PATH")
+_IMPORT = re.compile(r"^[ \t]*+(?:from|import) ([\w.]++(?:, ?[\w.]++)*+)", re.MULTILINE)
+_SHARED_SCRIPT_DIRECTORIES = ("/usr/local/bin", "/usr/local/sbin", "/.local/bin")
 _CLASS_PATH_OPTIONS = ("-cp", "-classpath", "--class-path", "-p", "--module-path")
 _COMMAND_WORD = re.compile(
     r"(?:^|[;|&(]|\b(?:exec|then|do|if))[ \t]*(?:timeout \d{1,9}s? )?([a-z][\w.+-]{1,255}+)(?=\s|$)", re.MULTILINE
@@ -319,8 +322,24 @@ class Discovery:
             self._add_software(directory)
         if is_service and interpreter and (runs_own_code or main):
             required = "" if runs_own_code else main
-            texts = (*words, *map(machine.read_text, (*scripts, f"{directory}/requirements.txt")))
+            texts = [*words, *map(machine.read_text, (*scripts, f"{directory}/requirements.txt"))]
+            for name in (*scripts, *modules[:MAX_ARGUMENTS]):
+                texts += self._list_imports(os.path.normpath(os.path.join(directory, name)))
             self._add_software_keys(self._software.find_python_modules(interpreter, environment, required, texts))
+
+    def _list_imports(self, path: str) -> list[str]:
+        """Return what the Python files in a directory, or in that of a script, import."""
+        machine, location = self._machine, self._machine.locate(path)
+        root = os.path.dirname(location.path) if location.is_file else location.path
+        if root == "/" or root.endswith(_SHARED_SCRIPT_DIRECTORIES) or is_in_library(root):
+            return []  # The files there belong to many programs.
+
+        def read(file: str) -> str:
+            return " ".join(_IMPORT.findall(machine.read_bytes(file).decode(errors="replace")))
+
+        names = self._walk(root, skipped=DATA_DIRECTORIES | LIBRARY_DIRECTORIES)
+        files = (machine.locate(name).path for name in names if name.endswith(".py"))
+        return [machine.derive("imports", file, partial(read, file)) for file in files]
 
     def _is_unpackaged(self, path: str) -> bool:
         """Return whether a path leads to a comparable file that no package provides."""

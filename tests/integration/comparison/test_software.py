@@ -163,6 +163,32 @@ def test_nested_directory_with_a_name_for_data_counts_only_among_sources(
     assert compare(n1, n2) == ({"software:/data/web": "the content differs"} if is_code else {})
 
 
+@pytest.mark.parametrize(
+    ("command", "importer", "is_needed"),
+    [
+        ("python3 /srv/plc/main.py", "/srv/plc/driver.py", True),
+        ("/srv/plc/main.py", "/srv/plc/drivers/modbus.py", True),
+        ("python3 -m main", "/srv/plc/driver.py", True),
+        ("env PYTHONPATH=/srv/shared python3 /srv/plc/main.py", "/srv/shared/driver.py", True),
+        ("python3 /srv/plc/main.py", "/srv/other/driver.py", False),
+        ("meter", "/usr/local/bin/other.py", False),
+    ],
+)
+def test_distribution_that_another_module_of_the_program_imports_is_needed(
+    tmp_path: Path, command: str, importer: str, is_needed: bool
+) -> None:
+    n1, n2 = nodes = create_pair(tmp_path, f"WorkingDirectory=/srv/plc\nExecStart={command}")
+    for node in nodes:
+        install(node, {"/srv/plc/main.py": "#!/usr/bin/python3\nimport driver"})
+        install(node, {importer: "# Unlike glances\ndef read():\n    from pymodbus.client import glances"})
+    for name in ("pymodbus", "glances"):
+        install(n1, {f"{SITE}/{name}/a.py": "1", f"{SITE}/{name}-3.dist-info/RECORD": f"{name}/a.py,,"})
+    assert compare(n1, n2) == {
+        f"software:{SITE}/pymodbus.dist-info": "missing on n2" if is_needed else "notable: missing on n2",
+        f"software:{SITE}/glances.dist-info": "notable: missing on n2",
+    }
+
+
 def test_differences_name_versions_and_leftovers(tmp_path: Path) -> None:
     n1, n2 = create_pair(tmp_path, "ExecStartPre=board\nExecStart=meter")
     n1.write(f"{NPM}/board/package.json", '{"version": "2.0.0"}')
