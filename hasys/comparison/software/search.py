@@ -180,7 +180,8 @@ class SoftwareSearch:
                 if is_below(path, f"{root}/{name}"):
                     yield f"{root}/{name}", True
                 elif is_part:
-                    yield f"{root}/{name}", name in ("bin", "sbin") or bool(listing.MODULE_DIRECTORY.fullmatch(name))
+                    is_needed = name in ("bin", "sbin", "webapps") or bool(listing.MODULE_DIRECTORY.fullmatch(name))
+                    yield f"{root}/{name}", is_needed
 
     def _is_unpackaged_directory(self, path: str) -> bool:
         """Return False also for the directories of hasys, whose version differs during an upgrade of the cluster."""

@@ -58,6 +58,7 @@ SOFTWARE = {
     "/data/tool/lib/libtool.so.1": "1",
     "/opt/acme/mes/bin/mes": "1",
     "/opt/acme/mes/lib/a.jar": "1",
+    "/opt/acme/mes/webapps/ROOT/index.jsp": "1",
     "/opt/acme/other/lib/a.jar": "1",
     "/opt/shop": "-> shop-1",
     **{f"/opt/shop-{n}/{name}": text for n in "12" for name, text in (("bin/run", "1"), ("lib/a.jar", n))},
@@ -104,6 +105,7 @@ def create_pair(root: Path, unit: str) -> tuple[Node, Node]:
         ("ExecStart=java -cp /opt/erp/lib/* Main", "/opt/erp/lib/native/a.so", "/opt/erp/lib"),
         ("ExecStart=/data/tool/bin/tool", "/data/tool/lib/libtool.so.1", "/data/tool/lib"),
         ("ExecStart=/opt/acme/mes/bin/mes", "/opt/acme/mes/lib/a.jar", "/opt/acme/mes/lib"),
+        ("ExecStart=/opt/acme/mes/bin/mes", "/opt/acme/mes/webapps/ROOT/index.jsp", "/opt/acme/mes/webapps"),
     ],
 )
 def test_change_is_breaking_however_the_unit_reaches_the_program(
