@@ -84,7 +84,9 @@ def describe_script(file: ProgramFile, digester: Digester) -> dict[str, str]:
     if not (is_small and file.path.endswith(_SCRIPT_SUFFIXES)) or is_in_library(file.path):
         return {}
     text = read_or_empty(Path(file.path), MAX_SCRIPT_BYTES).decode("latin-1")
-    return digester.describe_lines("", significant_lines(text))
+    if file.path.endswith(".sh"):  # It has the comments of a configuration file, and settings such as NODE_ID.
+        return digester.describe_lines("", significant_lines(text))
+    return {"content": digester.digest(text), "portable": digester.digest(digester.make_portable(text))}
 
 
 def is_ignored(name: str) -> bool:

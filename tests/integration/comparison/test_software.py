@@ -191,6 +191,17 @@ def test_distribution_that_another_module_of_the_program_imports_is_needed(
     }
 
 
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [("a.php", "<?php\n#[Route('/v{}')]\nf();"), ("a.js", "f()\n;[{}].map(f)"), ("a.py", "f()\nnode_id = 'i={}'")],
+)
+def test_code_that_resembles_a_comment_or_a_setting_counts(tmp_path: Path, name: str, text: str) -> None:
+    n1, n2 = create_pair(tmp_path, "WorkingDirectory=/data/web\nExecStart=node .")
+    n1.write(f"/data/web/src/{name}", text.format(2))
+    n2.write(f"/data/web/src/{name}", text.format(1))
+    assert compare(n1, n2) == {"software:/data/web": "the content differs"}
+
+
 def test_differences_name_versions_and_leftovers(tmp_path: Path) -> None:
     n1, n2 = create_pair(tmp_path, "ExecStartPre=board\nExecStart=meter")
     n1.write(f"{NPM}/board/package.json", '{"version": "2.0.0"}')

@@ -114,6 +114,15 @@ async def test_nested_code_is_repaired_and_the_data_beside_it_stays(tmp_path: Pa
     assert read_tree(root) == code | {data: "current"}
 
 
+async def test_code_that_resembles_a_setting_is_replaced_and_a_shell_variable_stays(tmp_path: Path) -> None:
+    root = write(tmp_path / "web", {"a.py": "f()\nnode_id = 1", "env.sh": "heap=1\nNODE_ID=1"})
+    source = Source(root, programs=(str(root),))
+    own = {"a.py": "f()\nnode_id = 2", "env.sh": "heap=1\nNODE_ID=2"}
+    write(root, own)
+    await copy_files(source.plan(), source, print)
+    assert read_tree(root) == own | {"a.py": "f()\nnode_id = 1"}
+
+
 async def test_other_distribution_is_copied_only_if_it_is_missing(tmp_path: Path) -> None:
     missing = describe_distribution("b-1", "ns/b.py")
     site = write(tmp_path / "dist-packages", describe_distribution("a-1", "ns/a.py", "ns/old/a.py") | missing)
