@@ -163,7 +163,7 @@ class Examiner:
         excluded = {machine.root + item for item in (*machine.managed_paths, *machine.mounts, *local_paths, *compared)}
         if (summary := digests.summarize(real, excluded)) is None:
             return None
-        if not summary.files:
+        if not summary.files and not any(is_below(item, location.path) for item in compared):
             return Fact()
         versions = [name.removesuffix(DIST_INFO).rpartition("-")[2] for name in metadata]
         versions += _VERSION.findall(machine.read_text(f"{path}/package.json"))[:1]

@@ -297,6 +297,16 @@ def test_running_process_shows_where_a_wrapper_has_led(tmp_path: Path) -> None:
     assert "file:/opt/erp/lib/driver.jar" in compare(n1, n2, requirements)
 
 
+def test_additional_jar_is_breaking_although_every_other_has_its_own_key(tmp_path: Path) -> None:
+    n1, n2 = create_pair(tmp_path, "")
+    requirements = run_process(n1)
+    n1.write("/proc/7/cmdline", "java\0-jar\0erp.jar\0")
+    (n1.root / "proc/7/cwd").symlink_to("/opt/erp")
+    assert compare(n1, n2, requirements) == {}
+    n2.write("/opt/erp/lib/driver-old.jar", "0")
+    assert compare(n1, n2, requirements) == {"software:/opt/erp/lib": "other program files: 1 on n2, 0 on n1"}
+
+
 def test_replicated_and_local_paths_are_left_out(tmp_path: Path) -> None:
     requirements = SERVICE + Requirements(managed_paths=("/data/web/files",))
     facts = []
