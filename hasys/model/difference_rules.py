@@ -215,14 +215,14 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
 def _compare_code(first: Mapping[str, str], second: Mapping[str, str]) -> list[float]:
     """Return, for each bucket of program files that differs, how many more files the second node has in it.
 
-    A bucket is written as ``NAME:FILES:DIGEST:PORTABLE_DIGEST``.
+    A bucket is written as ``NAME:FILES:DIGEST[:DIGEST...]``. Equal buckets have a digest in common.
     """
     ours, theirs = (
-        {row[0]: row[1:] for word in attributes.get("code", "").split() if len(row := word.split(":")) == 4}
+        {row[0]: row[1:] for word in attributes.get("code", "").split() if len(row := word.split(":")) > 2}
         for attributes in (first, second)
     )
-    pairs = ((ours.get(name, ["0", "", ""]), theirs.get(name, ["0", "", ""])) for name in {*ours, *theirs})
-    return [(_as_number(b[0]) or 0) - (_as_number(a[0]) or 0) for a, b in pairs if a[1] != b[1] and a[2] != b[2]]
+    pairs = ((ours.get(name, ["0"]), theirs.get(name, ["0"])) for name in {*ours, *theirs})
+    return [(_as_number(b[0]) or 0) - (_as_number(a[0]) or 0) for a, b in pairs if set(a[1:]).isdisjoint(b[1:])]
 
 
 def _assess_software(active: NodeFact, standby: NodeFact) -> Assessment:

@@ -15,6 +15,7 @@ import stat
 import zlib
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -38,6 +39,8 @@ PASS_SECONDS = 4.0
 """The time that one pass may spend on sweeps. The next pass continues."""
 BUCKETS = 64
 """The number of digests for the code that no installer owns. An additional file can hide a change only in its own."""
+MAX_NAMING_SCRIPTS = 3
+"""The number of scripts with the node's name in one bucket, up to which each may be either equal or adapted."""
 _BOOKKEEPING = tuple(f"{DIST_INFO}/{name}" for name in ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json"))
 """These files say how a distribution was installed, so they differ between equal installations."""
 
@@ -52,7 +55,7 @@ class Summary(NamedTuple):
     directories: dict[str, list[str]] = {}  # noqa: RUF012  # Never modified.
     """The signature of each directory, and that of its program files."""
     buckets: dict[str, list[str]] = {}  # noqa: RUF012  # Never modified.
-    """The other files, divided by their names: their number, their digest, and that without the node's names."""
+    """The other files, divided by their names: their number, and the digests of which another node must share one."""
 
 
 class SoftwareDigests:
@@ -109,7 +112,7 @@ class SoftwareDigests:
             visited = len(files) + 1
         hashes, total, is_complete = dict[str, str](), hashlib.sha256(), True
         # A walk cannot be resumed, so the time limit applies only to the reading of files.
-        deadline, loose = self._clock() + self._remaining, dict[str, list[tuple[str, str]]]()
+        deadline, loose = self._clock() + self._remaining, dict[str, list[list[str]]]()
         start = len(path if is_tree else os.path.dirname(path))
         for item in files:
             name, signature = item.path[start:], _sign(item.info)
@@ -118,20 +121,17 @@ class SoftwareDigests:
                 if self._clock() > deadline:
                     is_complete = False
                     continue
-                digest = f"{_hash_file(item)} {listing.describe_script(item, self._digester).get('portable', '')}"
+                digest = " ".join((_hash_file(item), *listing.describe_script(item, self._digester).values()))
             hashes[name] = f"{signature}={digest}"
-            exact, _, portable = digest.partition(" ")
+            exact, *forms = digest.split()
             prefix = f"{name}\0{item.info.st_mode & stat.S_IXUSR}\0"
             if not listing.is_installed(path, item.path):
                 bucket = str(zlib.crc32(os.fsencode(name)) % BUCKETS)
-                loose.setdefault(bucket, []).append((prefix + exact, prefix + (portable or exact)))
+                loose.setdefault(bucket, []).append([prefix + form for form in dict.fromkeys(forms or [exact])])
             elif not name.endswith(_BOOKKEEPING):
                 total.update(os.fsencode(f"{prefix}{exact}\0"))
         count = sum(not name.endswith(_BOOKKEEPING) for name in hashes)
-        buckets = {
-            bucket: [str(len(rows)), *(_hash(*column) for column in zip(*rows, strict=True))]
-            for bucket, rows in loose.items()
-        }
+        buckets = {bucket: [str(len(rows)), *_hash_bucket(rows)] for bucket, rows in loose.items()}
         summary = Summary(total.hexdigest() if is_complete else "", count, visited, directories, buckets)
         self._save(file, None if (summary, hashes) == (old, known) else (summary, hashes))
         self.is_unfinished |= not is_complete
@@ -194,6 +194,13 @@ def _sign_contents(contents: listing.Contents) -> str:
 
 def _hash(*parts: str) -> str:
     return hashlib.sha256(os.fsencode("\0".join(parts))).hexdigest()[:16]
+
+
+def _hash_bucket(rows: list[list[str]]) -> list[str]:
+    """Return a digest for each combination. A script that names this node has a second form without the name."""
+    if sum(len(forms) > 1 for forms in rows) > MAX_NAMING_SCRIPTS:
+        return [_hash(*(forms[index] for forms in rows)) for index in (0, -1)]
+    return [_hash(*combination) for combination in product(*rows)]
 
 
 def _hash_file(file: ProgramFile) -> str:

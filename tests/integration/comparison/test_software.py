@@ -238,6 +238,18 @@ def test_script_may_name_its_own_node_or_the_same_node_everywhere(tmp_path: Path
     assert compare(*nodes) == {}
 
 
+def test_adapted_script_and_equal_script_with_a_node_name_may_share_a_bucket(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(digests, "BUCKETS", 1)
+    n1, n2 = nodes = create_pair(tmp_path, "WorkingDirectory=/data/web\nExecStart=node .")
+    for node in nodes:
+        install(node, {"/data/web/src/settings.js": f"route={node.name}", "/data/web/src/sum.js": "let n1=1"})
+    assert compare(n1, n2) == {}
+    n2.write("/data/web/src/sum.js", "let n1=22")
+    assert compare(n1, n2) == {"software:/data/web": "the content differs"}
+
+
 def test_file_with_its_own_key_is_reported_only_there_so_that_an_acceptance_holds(tmp_path: Path) -> None:
     n1, n2 = create_pair(tmp_path, "ExecStart=/opt/acme/mes/bin/mes")
     n1.write("/opt/acme/mes/bin/setenv.sh", "heap=8g")
