@@ -7,15 +7,12 @@ from __future__ import annotations
 
 import json
 import subprocess
-from typing import Any
 
-import anyio
 import pytest
 import yaml
 
 from hasys.config import API_PORT
 from hasys.directories.protocol.connected_replica_state import ReplicationLimits
-from hasys.guard import client as guard_client
 from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest, hasys_command
 from hasys.lab.shell import until
 from tests.support.lab.environment import pause
@@ -24,17 +21,6 @@ from tests.support.lab.replicated_directory import PATH, VIP, directory_workload
 from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.lab
-
-
-def guard_status(cluster: Cluster, node: str) -> dict[str, Any]:
-    """Return the status that the node's guard reports."""
-
-    async def query() -> dict[str, Any]:
-        path = cluster.machine(node).root / f"run/hasys/demo-{node}/guard.sock"
-        async with guard_client.connect(path) as connection:
-            return await connection.status()
-
-    return anyio.run(query)
 
 
 def member_states(cluster: Cluster) -> dict[str, str]:
@@ -105,7 +91,7 @@ def test_witness_is_replaced_while_group_runs_and_new_witness_grants_leases(lab:
     lab.power_off("w")
     for node in ("n1", "n2"):
         until(
-            lambda node=node: set(guard_status(cluster, node)["stores"]) == {"n1", "n2", "w2"},  # type: ignore[misc]
+            lambda node=node: set(cluster.guard_status(node)["stores"]) == {"n1", "n2", "w2"},  # type: ignore[misc]
             10,
             "the guards to know",
         )
@@ -114,7 +100,7 @@ def test_witness_is_replaced_while_group_runs_and_new_witness_grants_leases(lab:
     standby = "n2" if active == "n1" else "n1"
     lab.power_off(standby)  # The local store is now a follower, and every grant comes from w2.
     cluster.wait(lambda s: any(n["name"] == standby and n["state"] == "Lost" for n in s["nodes"]), 10, "it to be lost")
-    guard_report = guard_status(cluster, active)
+    guard_report = cluster.guard_status(active)
     assert guard_report["leader"] == "w2"
     assert guard_report["lease"]["valid"]
     after = cluster.group("web")

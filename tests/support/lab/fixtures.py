@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from hasys.lab.shell import until
 from tests.support.lab.environment import VIP, FailoverEnv, Scenario, create_failover_env, lab_or_skip
 from tests.support.lab.holders import HolderMonitor
 from tests.support.lab.instrumented import Lab
@@ -82,6 +83,13 @@ def env() -> Iterator[FailoverEnv]:
 def scenario(env: FailoverEnv) -> Iterator[Scenario]:
     """Yield a scenario on the settled cluster. Afterwards, assert that the address never had two holders."""
     active = env.settle()
+
+    def are_agents_connected() -> bool:
+        return all(env.cluster.guard_status(node)["agent"]["connected"] for node in env.cluster.nodes)
+
+    if not are_agents_connected():  # The last test's fence has ended one, and the leader has yet to hear of it.
+        until(are_agents_connected, 20, "the agents to return")
+        active = env.settle()
     env.wait_holder(active)
     current = Scenario.begin(env, active)
     yield current

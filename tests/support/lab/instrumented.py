@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
+import anyio
+
+from hasys.guard import client as guard_client
 from hasys.lab import cluster, lab
 from hasys.lab.cluster import CommandFailed, disk_manifest, hasys_command
 from hasys.lab.feed import Status, StatusFeed
@@ -93,6 +97,16 @@ class Cluster(cluster.Cluster):
         return "\n".join(
             [self._format_output("status", "-o", "wide"), self._format_output("events", "--limit", "15"), *logs]
         )
+
+    def guard_status(self, node: str) -> dict[str, Any]:
+        """Return the status that the node's guard reports."""
+
+        async def query() -> dict[str, Any]:
+            path = self.machine(node).root / f"run/hasys/demo-{node}/guard.sock"
+            async with guard_client.connect(path) as connection:
+                return await connection.status()
+
+        return anyio.run(query)
 
     def _format_output(self, *argv: str) -> str:
         try:
