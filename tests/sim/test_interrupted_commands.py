@@ -128,7 +128,8 @@ WITHOUT_SCENARIO = {
         postgresql replication, replica rebuild, restart, resume, retry, run, site confirm, start, stop, switchover,
         undrain""",
     "stops nothing that it would have to start again": """
-        adopt, cert fetch-ca, cert issue, cert keep, cert renew, delete, directory relabel, failover, init, invite,
+        adopt, cert fetch-ca, cert issue, cert keep, cert renew, data downgrade, delete, directory relabel, failover,
+        init, invite,
         manager ceiling, manager invite, manager join, manager link, manager notifier invite, manager notifier join,
         manager notifier revoke, manager reset-second-factor, manager revoke, member add, new postgresql,
         postgresql backup setup, postgresql config reset, postgresql config set, postgresql config share,

@@ -21,7 +21,7 @@ OCCURRENCES = {
     "RecoveryContested", "SplitBrain", "StopOverdue",
     # One attempt has failed.
     "AdoptionAbandoned", "AgentCommandRefused", "CommandInterrupted", "ConfigFileRefused",
-    "JobInterrupted", "MajorUpgradeFailed", "MigrationFailed",
+    "JobInterrupted", "MajorUpgradeFailed", "MigrationFailed", "PackageUpdateFailed",
     "MoveTurnedBack", "OperationFailed", "PoolerPauseTimedOut", "RestoreAbandoned", "RoleCommandFailed", "StopFailed",
     "RestoreFailed", "UndoFailed",
     # hasys has already acted.
