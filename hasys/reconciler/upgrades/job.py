@@ -110,7 +110,8 @@ class Job:
         try:
             if not all(gap.installed[name].is_complete for name in gap.ahead):
                 installer.finish_for_takeover()
-            self._revert(tracker)
+            if self._request.may_install:  # Otherwise the group has failed elsewhere, perhaps for that very downgrade.
+                self._revert(tracker)
         finally:
             tracker.observe(_read_packages(tracker.scope), has_data=True)
 
@@ -240,8 +241,10 @@ class Job:
         """Take back the upgrades that hasys has made here and that an administrator has since undone on the Active."""
         if not (gap := tracker.measure()).rejected:
             return
-        followed, in_use = notes.read(self._config.data_dir, self._uid).followed, self._list_packages_in_use()
-        own = {name for name in gap.rejected if followed.get(name) == gap.installed[name].version} - in_use
+        noted = notes.read(self._config.data_dir, self._uid)
+        held = {name for name in gap.rejected if gap.installed[name].is_held} - set(noted.copied_holds)
+        own = {name for name in gap.rejected if noted.followed.get(name) == gap.installed[name].version}
+        own -= held | self._list_packages_in_use()
         if wanted := {name: gap.rejected[name] for name in sorted(own)}:
             is_takeover = self._request.action == requests.ADMIT
             self._install(wanted, overrides_holds=True, is_takeover=is_takeover, is_downgrade=True)

@@ -181,6 +181,25 @@ def test_standby_takes_back_what_it_has_followed(site: Site, nodes: tuple[Node, 
     assert (n2.request(action).problem, n2.package) == ("", "1.0-1 install ok installed")
 
 
+@pytest.mark.parametrize("is_held", [False, True])
+def test_downgrade_does_not_spread_after_a_failure_or_through_a_hold(
+    site: Site, nodes: tuple[Node, Node], is_held: bool
+) -> None:
+    n1, n2 = nodes
+    old_index = (site.repository / "Packages").read_text()
+    site.publish("2.0-1")
+    n1.upgrade()
+    assert n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem == ""
+    n1.sh(f"dpkg -i {site.repository}/ledger_1.0-1.deb")
+    (site.repository / "Packages").write_text(old_index)
+    if is_held:
+        n2.sh("apt-mark hold ledger")
+        assert has_message(n2.request(REVERT).problem, "upgrades.rejected")
+    else:
+        assert n2.request(ADMIT, may_install=False).problem == ""
+    assert n2.package.split()[0] == "2.0-1"
+
+
 def test_takeover_finishes_an_interrupted_upgrade_before_it_migrates(site: Site, nodes: tuple[Node, Node]) -> None:
     n1, n2 = nodes
     n2.sh(f"dpkg --unpack {site.publish('2.0-1')}")
