@@ -26,14 +26,19 @@ from tests.e2e.applications.office import VIP
 from tests.e2e.applications.year.activemq import ACTIVEMQ
 from tests.e2e.applications.year.base import Service
 from tests.e2e.applications.year.compose import COMPOSE
+from tests.e2e.applications.year.cyrus import CYRUS
 from tests.e2e.applications.year.directory_server import DIRECTORY_SERVER
 from tests.e2e.applications.year.ejabberd import EJABBERD
+from tests.e2e.applications.year.gearman import GEARMAN
 from tests.e2e.applications.year.kamailio import KAMAILIO
 from tests.e2e.applications.year.kerberos import KERBEROS
+from tests.e2e.applications.year.knot import KNOT
 from tests.e2e.applications.year.opc_ua_gateway import OPC_UA_GATEWAY
 from tests.e2e.applications.year.pure_ftpd import PURE_FTPD
 from tests.e2e.applications.year.records import Records, ServiceError
 from tests.e2e.applications.year.releases import RELEASE_DIR
+from tests.e2e.applications.year.subversion import SUBVERSION
+from tests.e2e.applications.year.tarantool import TARANTOOL
 from tests.e2e.applications.year.verdaccio import VERDACCIO
 from tests.e2e.applications.year.victoria_metrics import VICTORIA_METRICS
 from tests.e2e.manual.images import Images
@@ -46,7 +51,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 SERVICES = {
     "activemq": ACTIVEMQ, "dirsrv": DIRECTORY_SERVER, "kerberos": KERBEROS, "kamailio": KAMAILIO,
     "victoriametrics": VICTORIA_METRICS, "opcua": OPC_UA_GATEWAY, "verdaccio": VERDACCIO, "pureftpd": PURE_FTPD,
-    "ejabberd": EJABBERD, "compose": COMPOSE,
+    "ejabberd": EJABBERD, "compose": COMPOSE, "cyrus": CYRUS, "knot": KNOT, "subversion": SUBVERSION,
+    "tarantool": TARANTOOL, "gearman": GEARMAN,
 }  # fmt: skip
 GROUP, WORKSTATION = "app", "n3"
 WARNING_OF_LOSS = re.compile(r"only\s+in\s+memory|can\s+lose\s+acknowledged")
