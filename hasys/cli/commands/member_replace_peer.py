@@ -40,10 +40,10 @@ def replace_peer(
     _check_request(config, old, new)
     try:
         if not (peer_replacement.is_in_progress(config, new.member) and grpc_event_loop.run(_has_joined(old))):
-            plan = peer_replacement.plan_replacement(config, new)
+            plan = peer_replacement.plan_replacement(config, new, echo)
             _confirm(plan, confirmed=confirmed, accept_loss=accept_loss)
             if not confirmed:  # The peer may have returned, or a group may have stopped, while the prompt was open.
-                _check_loss(plan := peer_replacement.plan_replacement(config, new), accept_loss=accept_loss)
+                _check_loss(plan := peer_replacement.plan_replacement(config, new, echo), accept_loss=accept_loss)
             peer_replacement.execute_replacement(plan)
             echo(msg("peer_replacement.revoked", "revoked the keys of the previous {node}", node=old))
             if advice := advise_same_settings(config, new.member):

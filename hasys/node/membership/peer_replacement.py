@@ -36,6 +36,7 @@ from hasys.node.join_server import remove_member_dir
 from hasys.node.membership.new_member import NewMember, create_member_dir
 from hasys.observation.reader import serving_groups
 from hasys.store import backup_restore
+from hasys.store.cluster_and_node_object_updates import detection_time
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.peer_replacement import FIRST_VOTE_FILE, find_groups_at_risk, is_applied
 from hasys.store.sites.generations import replay_log
@@ -51,6 +52,8 @@ from hasys.v1 import api_pb2 as api
 RESTART_TIMEOUT_SECONDS = 60.0
 """Time limit for the store to restart, and for the guard to adopt the new key generation."""
 _POLL_SECONDS = 0.1
+_DETECTION_MARGIN = 1.25
+"""The guard sees the peer's last write to an arbiter only in its next round."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +77,7 @@ def has_third_voter(config: NodeConfig) -> bool:
         return len(replay_log(directory, config)[2].voters) > 2
 
 
-def plan_replacement(config: NodeConfig, new: NewMember) -> ReplacementPlan:
+def plan_replacement(config: NodeConfig, new: NewMember, on_progress: Callable[[str], None]) -> ReplacementPlan:
     """Check that the peer can be replaced, without changing anything. Raises ``HasysError`` or ``OSError``."""
     if config.replaced_marker.exists():
         raise Refused(key_generation.describe_replaced(config.name))
@@ -90,8 +93,9 @@ def plan_replacement(config: NodeConfig, new: NewMember) -> ReplacementPlan:
                 node=new.member.name,
             )
         )
-    machine, lost = _read_log_after_rewrite(config), config.member(new.member.name)
-    guard_status = _query_guard(config)
+    lost = config.member(new.member.name)
+    _wait_for_silence(config, lost, on_progress)
+    machine, guard_status = _read_log_after_rewrite(config), _query_guard(config)
     if backup_restore.find_running_member([lost, new.member], config.name) or guard_status.get("peer_active"):
         raise Refused(
             msg(
@@ -106,6 +110,18 @@ def plan_replacement(config: NodeConfig, new: NewMember) -> ReplacementPlan:
     at_risk = tuple(sorted(find_groups_at_risk(machine, config.name, lost.name, serving)))
     has_fencing = any(obj.fencing.metadata.name == lost.name for obj in machine.list("Fencing"))
     return ReplacementPlan(config, new, lost, at_risk, has_fencing)
+
+
+def _wait_for_silence(config: NodeConfig, lost: Member, on_progress: Callable[[str], None]) -> None:
+    """Give the guard the time to count a peer as off. The status advises the replacement once its store is gone."""
+
+    def is_silent() -> bool:
+        return not _query_guard(config).get("peer_active")
+
+    if not is_silent() and not backup_restore.find_running_member([lost], config.name):
+        on_progress(msg("peer_replacement.awaiting_silence", "checking that {node} stays silent ...", node=lost.name))
+        detection = detection_time(config, _read_log_after_rewrite(config))
+        wait_until(is_silent, detection * _DETECTION_MARGIN, _POLL_SECONDS)
 
 
 def _check_addresses(config: NodeConfig, peer: Member) -> None:

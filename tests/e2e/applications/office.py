@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from hasys.lab.shell import until
 from tests.e2e.applications.images import Software, bare, installed, wait_booted
 from tests.e2e.install.bare_machine import BareMachine, CommandResult
 from tests.e2e.manual.images import Images
@@ -15,7 +14,6 @@ from tests.e2e.manual.servers import ADDRESSES, Servers
 from tests.e2e.manual.terminal import run_on_terminal
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.router import Router
-from tests.support.messages import has_message
 
 VIP = "192.0.2.125"
 COMMAND_SECONDS = 1200
@@ -60,13 +58,7 @@ class Office(Servers):
         """Let the machine of :meth:`swap_machine` join the cluster as ``name``."""
         self.wait_success(survivor, f"hasys status | grep 'hasys node replace {name} {name}'")
         command = f"hasys member replace {name} {name} --address {ADDRESSES['n4']} --yes"
-
-        def ask() -> str | None:
-            """For a few seconds after the power cut, the command refuses and advises running it again."""
-            output = self.sh(survivor, f"{command} --timeout 1s", check=False).output
-            return None if has_message(output, "peer_replacement.peer_answers") else output
-
-        instructions = until(ask, 30, f"{name} to count as off", every=1)
+        instructions = self.sh(survivor, f"{command} --timeout 1s", check=False).output
         self.sh(name, re.findall(r"hasys join \S{20,}", instructions)[-1], "y")
         self.wait_success(survivor, f"hasys status -o wide | grep '{name} .*Drained'")
         self.sh(survivor, "hasys status")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import re
 from collections.abc import Iterator
@@ -22,6 +23,7 @@ from tests.support.cli.real_cluster import RealCluster
 from tests.support.fork_server import shared_fork_server
 from tests.support.messages import has_message
 from tests.support.ports import free_port
+from tests.support.waiting import InstantClock
 
 __all__ = ["join_server_pids"]
 
@@ -105,6 +107,20 @@ def test_peer_is_replaced_only_when_it_is_off_and_cannot_return(survivor: Surviv
     )
     assert read_key_generation(tmp_path / "new" / "n2" / "node.crt") == 1
     assert survivor.hasys("--context", tmp_path / "new" / "client", "member", "list").exit_code == 0
+
+
+@pytest.mark.parametrize(("heard_for", "is_refused"), [(0.5, False), (math.inf, True)])
+def test_replacement_waits_until_the_guard_counts_a_lost_peer_as_off(
+    survivor: Survivor, monkeypatch: pytest.MonkeyPatch, heard_for: float, *, is_refused: bool
+) -> None:
+    """The status advises the command as soon as the peer's store is gone, which is earlier."""
+    survivor.cluster.kill("old")
+    monkeypatch.setattr("hasys.util.waiting.clock", clock := InstantClock())
+    monkeypatch.setattr(
+        peer_replacement, "_query_guard", lambda _: {"groups": [], "peer_active": clock.seconds < heard_for}
+    )
+    expected = "peer_replacement.peer_answers" if is_refused else "cli_failover.not_confirmed"
+    assert has_message(survivor.replace("new").stderr, expected)
 
 
 class PowerLoss(BaseException):
