@@ -261,7 +261,9 @@ class ClusterState:
         stored = self._objects.get(Ref("Group", "", view.name))
         if stored is not None:
             update.labels.update(stored.group.metadata.labels)
-            set_prose(update, cause=get_prose(stored.group.status.assignment, "cause"))
+            assignment = stored.group.status.assignment
+            if view.seats or view.active in ("", assignment.node):  # Otherwise a takeover is not recorded yet.
+                set_prose(update, cause=get_prose(assignment, "cause"))
             update.version = stored.group.status.resources_version
             if not view.nodes:
                 update.nodes.extend(node.name for node in stored.group.spec.nodes)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
-from hasys.model.placement_records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase, boot_hash
 from hasys.placement import farms, group_dependencies, maintenance, network_fault_failover, node_selection
 from hasys.placement.node_conditions import condition_of
 from hasys.placement.role_table_outcomes import FORGET_FAILURES_SECONDS
@@ -19,15 +19,13 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
     assignment = group.assignment
     info = view.nodes.get(node)
     state = condition_of(info, view).state if info is not None else NodeState.LOST
-    if survivor := _find_unadopted_survivor(group, view):
-        if node == survivor:
-            return ACTIVE
-        if node == assignment.node:
-            return state.value
+    survivor = find_survivor(group, view)
+    if node == survivor:
+        return ACTIVE
     if node == assignment.node:
-        if state is NodeState.LOST:
-            return state.value
-        if group.phase in (Phase.RUNNING, Phase.DEGRADED) or is_being_adopted(group):
+        if survivor or state is NodeState.LOST or is_record_unconfirmed(group, view):
+            return (NodeState.NOT_READY if state is NodeState.READY else state).value
+        if group.phase in (Phase.RUNNING, Phase.DEGRADED):
             return ACTIVE
         if group.phase in (Phase.FAILED, Phase.BLOCKED) and not group_dependencies.is_waiting_for_dependency(group):
             return FAILED
@@ -50,13 +48,31 @@ def is_being_adopted(group: Group) -> bool:
     return group.phase is Phase.FAILING_OVER and group.assignment.node in group.seen.override_epochs
 
 
-def _find_unadopted_survivor(group: Group, view: ClusterView) -> str:
-    """Return the node that has taken the group over, while the assignment still names the node that is returning."""
-    survivor, assigned = group.quorum_override_holder, view.nodes.get(group.assignment.node)
-    if survivor not in view.nodes or assigned is None or survivor == assigned.name:
-        return ""
-    is_returning = condition_of(assigned, view).state is not NodeState.READY
-    return survivor if is_returning and not condition_of(view.nodes[survivor], view).is_lost else ""
+def find_survivor(group: Group, view: ClusterView) -> str:
+    """Return the node that has taken the group over without a leader, until the record shows the group there.
+
+    The leader adopts a takeover only after its discovery, which takes two TTLs after a cold start.
+    """
+    assigned = group.assignment.node
+    survivor = assigned if is_being_adopted(group) else ""
+    # In a pair, the survivor's guard has reported to both stores before the leader answers it for the first time.
+    reported = min(group.seen.unbounded_overrides, default="") if view.two_node_takeover else ""
+    if (claimant := group.quorum_override_holder or reported) not in ("", assigned):
+        survivor = claimant
+    is_present = survivor in view.nodes and not condition_of(view.nodes[survivor], view).is_lost
+    return survivor if is_present and not group.farm else ""
+
+
+def is_record_unconfirmed(group: Group, view: ClusterView) -> bool:
+    """Return whether a group of a pair is recorded as serving on a node that may have rebooted since.
+
+    Nothing is committed while one of two nodes is off, so the record can be arbitrarily old.
+    """
+    node = view.nodes.get(group.assignment.node)
+    if node is None or group.farm or not view.two_node_takeover or group.phase not in (Phase.RUNNING, Phase.DEGRADED):
+        return False
+    boot = boot_hash(node.seen.boot_id or node.seen.last_boot)
+    return not boot or any(r.boot not in (0, boot) for r in group.resources if group.is_resource_report_current(r))
 
 
 def _farm_role_of(node: str, farm: Group, view: ClusterView) -> str:
@@ -78,7 +94,7 @@ def explain_not_standby(node: str, group: Group, view: ClusterView) -> str:
     if group.farm:
         instance = farms.instances_by_node(group, view).get(node)
         return farms.explain_no_clients(instance, view) if instance is not None else ""
-    if node == group.assignment.node or role_of(node, group, view) in (STANDBY, STOPPING):
+    if node == group.assignment.node or role_of(node, group, view) in (ACTIVE, STANDBY, STOPPING):
         return ""
     failure = group.record.failures.get(node)
     earlier_failure = (

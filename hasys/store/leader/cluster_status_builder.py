@@ -30,7 +30,14 @@ from hasys.model.placement_records import NodeState, Phase
 from hasys.model.terms import standard_term
 from hasys.model.timing import add_clock_drift_margin
 from hasys.placement import group_rules, network_fault_failover
-from hasys.placement.displayed_node_role import ACTIVE, FAILED, explain_not_standby, is_being_adopted, role_of
+from hasys.placement.displayed_node_role import (
+    ACTIVE,
+    FAILED,
+    explain_not_standby,
+    find_survivor,
+    is_record_unconfirmed,
+    role_of,
+)
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import (
     classify_problem,
@@ -328,8 +335,13 @@ class StatusBuilder:
         if view is None or info is None:
             set_prose(result, reason=reason)
             return result
-        if is_being_adopted(info):
+        survivor = find_survivor(info, view)
+        if survivor and info.phase is not Phase.BLOCKED:
             result.phase, reason = Phase.RUNNING.value, ""
+        if survivor not in ("", info.assignment.node):
+            result.ClearField("since")
+        if survivor or is_record_unconfirmed(info, view):
+            _disregard_outdated_reports(result, survivor)
         hindered = {}
         for candidate in info.candidates:
             result.nodes[candidate.node] = role_of(candidate.node, info, view)
@@ -506,6 +518,13 @@ def mark_unknown_if_node_lost(report: api.ResourceView | api.MonitorView, condit
         last = msg("group_status.last_reported", "last reported as {state}", state=standard_term(report.state))
         set_prose(report, message=join_texts("; ", filter(None, (last, get_prose(report, "message")))))
         report.state = "Unknown"
+
+
+def _disregard_outdated_reports(group: api.GroupView, survivor: str) -> None:
+    """Set the state of each resource to Unknown, unless the node that has taken the group over has reported it."""
+    for resource in group.resources:
+        if resource.node not in ("", survivor):
+            resource.state, resource.node = "Unknown", survivor or resource.node
 
 
 def _to_timestamps(unix_times: Mapping[str, int]) -> dict[str, Timestamp]:

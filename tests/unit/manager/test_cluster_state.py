@@ -34,6 +34,16 @@ def test_outage_start_is_time_of_stop_and_not_of_assignment() -> None:
     assert cluster_state.groups()[0].since.ToSeconds() == T0 + 7
 
 
+@pytest.mark.parametrize(("active", "cause"), [("n1", "first start"), ("n2", "")])
+def test_cause_of_an_assignment_is_not_shown_for_an_unrecorded_takeover(active: str, cause: str) -> None:
+    cluster_state, assignment = ClusterState(), objects.Assignment(node="n1", cause="first start")
+    _add_objects(
+        cluster_state, objects.Object(group={"metadata": {"name": "web"}, "status": {"assignment": assignment}})
+    )
+    cluster_state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web", active=active)]), {})
+    assert cluster_state.groups()[0].cause == cause
+
+
 def test_lost_node_has_no_metrics() -> None:
     merger, ready = StatusMerger(), api.StatusResponse(nodes=[api.NodeView(name="n1", state="Ready")])
     ready.figures["n1"].traffic["eth0"].sent = 1
