@@ -338,8 +338,12 @@ class StatusBuilder:
         survivor = find_survivor(info, view)
         if survivor and info.phase is not Phase.BLOCKED:
             result.phase, reason = Phase.RUNNING.value, ""
+        unrecorded = ""
         if survivor not in ("", info.assignment.node):
             result.ClearField("since")
+            unrecorded = msg(
+                "group_status.takeover_unrecorded", "the takeover by {node} is not recorded yet", node=survivor
+            )
         if survivor or is_record_unconfirmed(info, view):
             _disregard_outdated_reports(result, survivor)
         hindered = {}
@@ -371,7 +375,7 @@ class StatusBuilder:
         alone = (
             msg("group_status.etcd_full", "etcd is full, so a failover could not be recorded")
             if inputs.store_full
-            else explain_not_redundant(info, view) or explain_standby_not_ready(info, view)
+            else unrecorded or explain_not_redundant(info, view) or explain_standby_not_ready(info, view)
         )
         set_prose(result, reason=reason, hindered=hindered, alone=alone, differences=info.differences)
         result.typed_reason.CopyFrom(reason_message(stored_reason(status)))

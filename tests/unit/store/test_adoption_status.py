@@ -15,6 +15,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.support.asyncio_backend import *  # noqa: F403
+from tests.support.messages import english
 from tests.support.store.builders import vip
 from tests.support.store.controller_harness import config, running_controllers
 
@@ -96,6 +97,7 @@ async def test_survivor_is_the_active_before_its_takeover_is_recorded(
     assert (shown.phase, shown.active, dict(shown.nodes)) == ("Running", "n2", {"n1": "NotReady", "n2": "Active"})
     assert [(row.state, row.node) for row in shown.resources] == [("Unknown", "n2")]
     assert (shown.redundant, dict(shown.hindered), shown.HasField("since")) == (False, {}, False)
+    assert shown.alone == english("group_status.takeover_unrecorded", node="n2")
 
 
 async def test_resources_do_not_run_on_the_returned_node_during_the_adoption(monkeypatch: pytest.MonkeyPatch) -> None:
