@@ -32,7 +32,13 @@ from hasys.resources.application.service_interface import Service, ServiceExit, 
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.kind_registration import StartGate
-from hasys.resources.systemd_unit import dependencies, job_progress, start_blocker, unit_checks_and_drop_in
+from hasys.resources.systemd_unit import (
+    dependencies,
+    job_progress,
+    lookup_daemon,
+    start_blocker,
+    unit_checks_and_drop_in,
+)
 from hasys.resources.systemd_unit.systemctl import (
     QUERY_TIMEOUT_SECONDS,
     RELOAD_TIMEOUT_SECONDS,
@@ -220,6 +226,7 @@ class SystemdService(Service):
         if error := await self._unfenceable_reason(status):
             await self.stop_gracefully()
             raise PermanentError(error)
+        lookup_daemon.announce_start(self._unit)
 
     async def _run_start_job(self, status: UnitStatus, triggers: Sequence[str]) -> tuple[int, str]:
         """Start the unit or join its start, and return the exit status and the error of ``systemctl``."""

@@ -83,6 +83,12 @@ def test_user_of_a_directory_logs_in_to_samba_after_a_move(images) -> None:
         assert has_message(office.sh("n1", "hasys status files").output, "proof.by_move")
         assert read_group(office)["active"] == "n2"
         office["n2"].run("getent passwd kim && ! grep kim /etc/passwd")
+        office["n1"].run("! getent passwd kim")  # nslcd now makes no attempt for reconnect_retrytime.
+        office.sh("n1", "hasys switchover files --yes")
+        office["n1"].run(client.replace("$HASYS_ADDRESS", VIP))
+        office.wait_redundant("files")
+        office.sh("n1", "hasys switchover files --yes")
+        office.wait_redundant("files")
         office["n1"].run("systemctl disable nslcd")
         office.wait_success("n1", "hasys status files | grep lookup:users")
         assert not read_group(office)["redundant"]
