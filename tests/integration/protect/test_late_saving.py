@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import fcntl
+import mmap
 import os
 from pathlib import Path
 
 import pytest
 
-from hasys.features.protect.steps.proof import late_saving
+from hasys.features.protect.steps.proof import late_saving, risky_settings
+from hasys.features.protect.steps.services.processes import PIDS_PROPERTY, ProcessFacts
+from hasys.model.service_protection import Listener
+from hasys.model.unit_status import UnitStatus
 from tests.support.messages import has_message
 
 
@@ -79,3 +83,27 @@ def test_data_that_was_last_saved_at_the_stop(data: Path) -> None:
     assert has_message(observe(data), "risk.saves_at_stop", path=str(data / "state.db"))
     save(data / "upload", 1500)
     assert not observe(data)
+
+
+@pytest.mark.parametrize(
+    ("program", "host", "neighbor", "mebibytes", "warns"),
+    [
+        ("sipd", "0.0.0.0", "mariadbd", 64, True),
+        ("sipd", "0.0.0.0", "mariadbd", 1, False),
+        ("sipd", "0.0.0.0", "cron", 64, False),
+        ("apache2", "0.0.0.0", "mariadbd", 64, False),
+        ("php-fpm8.2", "127.0.0.1", "mariadbd", 64, False),
+    ],
+)
+def test_shared_memory_in_front_of_a_database(monkeypatch, program, host, neighbor, mebibytes, warns) -> None:
+    def inspect(pids) -> ProcessFacts:
+        return ProcessFacts(names=[program], sockets={1: (0, 0)}) if pids else ProcessFacts(names=[neighbor])
+
+    monkeypatch.setattr(risky_settings, "inspect_processes", inspect)
+    monkeypatch.setattr(
+        risky_settings, "find_listeners", lambda sockets: [Listener("udp", 5060, host) for _ in sockets]
+    )
+    units = {"app.service": UnitStatus({PIDS_PROPERTY: str(os.getpid())}), "other.service": UnitStatus({})}
+    with mmap.mmap(-1, mebibytes << 20):
+        problems = "\n".join(risk.problem for risk in risky_settings.find_risks(units, []))
+    assert has_message(problems, "risk.shared_cache") == warns

@@ -20,6 +20,9 @@ from hasys.util import commands
 from hasys.util.files import open_without_blocking, read_or_empty
 
 MAX_PROGRAM_BYTES = 128 << 20
+_MIN_CACHE_BYTES = 16 << 20
+"""Workers that only coordinate with each other share far less."""
+_ANONYMOUS_SHARED = re.compile(r"^(\w+)-(\w+) rw-s \S+ \S+ \d+ +/(?:dev/zero|SYSV\w+) \(deleted\)$", re.MULTILINE)
 _JOURNAL_TIMEOUT_SECONDS = 10.0
 _CLOCK_TICK_SECONDS = 0.02
 """The kernel stamps files with a clock that lags by up to one tick."""
@@ -80,6 +83,18 @@ def find_late_saving(
     if (stop := read_last_stop(unit)) and (path := find_saved_at_stop(directories, *stop)):
         return msg("risk.saves_at_stop", "it saved {path} when it last stopped, and has saved nothing since", path=path)
     return ""
+
+
+def find_shared_cache(pids: Collection[int]) -> str:
+    """Return the sign that workers keep their state in shared memory, from which one of them writes it later, or ""."""
+    maps = (procfs.read_value(f"/proc/{pid}/maps") for pid in pids)
+    sizes = (sum(int(end, 16) - int(start, 16) for start, end in _ANONYMOUS_SHARED.findall(text)) for text in maps)
+    if (size := max(sizes, default=0)) < _MIN_CACHE_BYTES:
+        return ""
+    return msg(
+        "risk.shared_cache", "it has {size} MiB of shared memory in front of its database, and no journal",
+        size=size >> 20,
+    )  # fmt: skip
 
 
 def _is_buffered_log(path: str) -> bool:

@@ -19,9 +19,9 @@ from pathlib import Path
 
 from hasys.comparison.machine import Machine
 from hasys.comparison.user_lookup import delays_local_users
-from hasys.features.protect.steps.proof.late_saving import find_late_saving, read_open_data
+from hasys.features.protect.steps.proof.late_saving import find_late_saving, find_shared_cache, read_open_data
 from hasys.features.protect.steps.proof.own_address import find_address_mentions
-from hasys.features.protect.steps.proof.web_sites import tomcat_directories
+from hasys.features.protect.steps.proof.web_sites import WEB_SERVERS, tomcat_directories
 from hasys.features.protect.steps.services.processes import (
     ProcessFacts,
     find_listeners,
@@ -39,7 +39,8 @@ from hasys.v1 import objects_pb2 as pb
 QUERY_TIMEOUT_SECONDS = 15.0
 MAX_NAMES = 3
 MAX_DATABASES = 30
-_QUERIED_SERVERS = ("mariadbd", "mysqld", "postgres", "postmaster", "redis-server", "valkey-server", "memcached")
+_DATABASES = frozenset(("mariadbd", "mysqld", "postgres", "postmaster"))
+_QUERIED_SERVERS = (*_DATABASES, "redis-server", "valkey-server", "memcached")
 """The programs that have a check of their own, which is more exact than an observation."""
 _MYSQL_QUERY = (
     "SELECT @@innodb_flush_log_at_trx_commit, @@log_bin AND @@sync_binlog <> 1;"
@@ -68,11 +69,15 @@ class Risk:
 
 def find_risks(units: Mapping[str, UnitStatus], objects: Sequence[pb.Object]) -> Iterator[Risk]:
     """Yield the risks of the running units, and of the configuration that the group's objects replicate."""
-    for unit, status in units.items():
-        facts = inspect_processes(pids := list_unit_processes(status))
+    processes = {unit: list_unit_processes(status) for unit, status in units.items()}
+    inspected = {unit: inspect_processes(pids) for unit, pids in processes.items()}
+    has_database = any(_DATABASES.intersection(facts.names) for facts in inspected.values())
+    for unit, facts in inspected.items():
         programs = set(facts.names)
         if programs.isdisjoint(_QUERIED_SERVERS) and find_listeners(facts.sockets):
-            yield from _check_saving(unit, pids, facts, objects, is_alone=len(units) == 1)
+            yield from _check_saving(
+                unit, processes[unit], facts, objects, is_alone=len(units) == 1, has_database=has_database
+            )
         if programs & {"mariadbd", "mysqld"}:
             yield from _check_mysql(unit, facts)
         if programs & {"postgres", "postmaster"}:
@@ -104,15 +109,27 @@ def find_risks(units: Mapping[str, UnitStatus], objects: Sequence[pb.Object]) ->
 
 
 def _check_saving(
-    unit: str, pids: Sequence[int], facts: ProcessFacts, objects: Sequence[pb.Object], *, is_alone: bool
+    unit: str,
+    pids: Sequence[int],
+    facts: ProcessFacts,
+    objects: Sequence[pb.Object],
+    *,
+    is_alone: bool,
+    has_database: bool,
 ) -> Iterator[Risk]:
     paths = list(filter(None, (obj.replicated_directory.spec.path or obj.config_file.spec.path for obj in objects)))
     settings = [path for path in paths if path.startswith(("/etc/", "/usr/local/etc/"))]
     data = [path for path in paths if path not in settings and os.path.isdir(path)]
     own = [path for path in data if is_alone or os.stat(path).st_uid in facts.uids]
-    if sign := find_late_saving(
-        unit, read_open_data(pids, facts.written_files, data), facts.executables, own, settings
-    ):
+    open_data = read_open_data(pids, facts.written_files, data)
+    sign = find_late_saving(unit, open_data, facts.executables, own, settings)
+    # The shared memory of a web server, and of an interpreter behind it, holds compiled code.
+    is_front = WEB_SERVERS.isdisjoint(facts.names) and not all(
+        listener.is_loopback for listener in find_listeners(facts.sockets)
+    )
+    if not sign and has_database and is_front and not open_data.written:
+        sign = find_shared_cache(pids)
+    if sign:
         yield Risk(
             msg(
                 "risk.saves_late",
