@@ -5,6 +5,7 @@ from tests.e2e.applications.year.base import Service
 from tests.e2e.applications.year.releases import RELEASE_DIR, Release
 
 _VENV = "/opt/gateway"
+_LIBRARY = "asyncua==3.0.1"
 _SETUP = f"""
 mkdir /usr/src/gateway; cd /usr/src/gateway
 printf '[project]\\nname = "gateway"\\nversion = "1"\\ndependencies = ["asyncua"]\\n' >pyproject.toml
@@ -19,7 +20,7 @@ async def report(parent, name=""):
     return " ".join(name for name, in database.execute("select name from batches"))
 async def main():
     await (server := asyncua.Server()).init()
-    await server.nodes.objects.add_method("ns=1;s=Report", "1:Report", report, [], [asyncua.ua.VariantType.String])
+    await server.nodes.objects.add_method(1, "Report", report, [], [asyncua.ua.VariantType.String])
     async with server:
         await asyncio.Event().wait()
 asyncio.run(main())
@@ -50,8 +51,8 @@ _RELEASE = Release(
 )
 OPC_UA_GATEWAY = Service(
     "gateway",
-    Software(["python3-venv"], _SETUP, wheels=["asyncua", "setuptools", "wheel"], recommends=True),
+    Software(["python3-venv"], _SETUP, wheels=[_LIBRARY, "setuptools", "wheel"], recommends=True),
     _CLIENT,
-    Software(["python3-venv"], f"python3 -m venv {_VENV}; {_PIP} install -q asyncua", wheels=["asyncua"]),
+    Software(["python3-venv"], f"python3 -m venv {_VENV}; {_PIP} install -q asyncua", wheels=[_LIBRARY]),
     _RELEASE,
 )
