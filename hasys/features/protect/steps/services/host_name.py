@@ -67,14 +67,22 @@ def check_named_data(unit: str, paths: Iterable[str], settings: Iterable[str], h
     """Yield a warning if data is named after the host, unless one of the lines in ``settings`` chooses that name."""
     short = host.partition(".")[0]
     pattern = re.compile(rf"(?:{re.escape(host)}|{re.escape(short)})(-(relay-)?bin)?(\.(?!(pid|log|err)$)\w+)?")
+    # Only for directories: the files that merely mention the host are logs, or the messages in a Maildir.
+    word = re.compile(rf"(?<![^\W_]){re.escape(short)}(?![^\W_])", re.IGNORECASE)
+    candidates: dict[str, str] = {}
     for path in paths:
         parent, name = os.path.split(path)
-        if pattern.fullmatch(name) and short not in f"{unit} {parent}":  # A host is often named after its service.
-            if not any(name.partition(".")[0] in line for line in settings):
-                yield msg(
-                    "protect.path_named_after_host",
-                    "{path} is named after this host, so {unit} may not find it on another node; if the service "
-                    "derives that name from the host name, set it in the service's configuration",
-                    path=path, unit=unit,
-                )  # fmt: skip
-            return
+        if short in f"{unit} {parent}":  # A host is often named after its service.
+            continue
+        if pattern.fullmatch(name):
+            candidates.setdefault(name.partition(".")[0], path)
+        elif word.search(name) and os.path.isdir(path):
+            candidates.setdefault(name, path)
+    text = "\n".join(settings)
+    if path := next((path for name, path in candidates.items() if name not in text), ""):
+        yield msg(
+            "protect.path_named_after_host",
+            "{path} is named after this host, so {unit} may not find it on another node; if the service "
+            "derives that name from the host name, set it in the service's configuration",
+            path=path, unit=unit,
+        )  # fmt: skip

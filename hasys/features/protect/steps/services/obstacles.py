@@ -81,7 +81,7 @@ def check_host_name(unit: str, paths: Iterable[str], hosts: Iterable[str]) -> It
     ``hosts`` are the short name and the addresses of this machine. On another machine, such a service ignores the
     replica and starts empty, without an error.
     """
-    pattern = re.compile(rf"[\w-]+@({'|'.join(map(re.escape, hosts))})(\.[\w.-]+)?")
+    pattern = re.compile(rf"(?:Mnesia\.)?[\w-]+@({'|'.join(map(re.escape, hosts))})(\.[\w.-]+)?")
     if path := next((path for path in paths if pattern.fullmatch(os.path.basename(path)) and os.path.isdir(path)), ""):
         yield msg(
             "protect.data_named_after_host",
@@ -89,5 +89,5 @@ def check_host_name(unit: str, paths: Iterable[str], hosts: Iterable[str]) -> It
             "move the service and its data to a node name that is the same on every node, such as {example}",
             unit=unit,
             path=path,
-            example=f"{os.path.basename(path).partition('@')[0]}@localhost",
+            example=f"{os.path.basename(path).removeprefix('Mnesia.').partition('@')[0]}@localhost",
         )

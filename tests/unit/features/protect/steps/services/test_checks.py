@@ -66,7 +66,7 @@ def test_wildcard_listener_or_no_listener_is_no_obstacle() -> None:
     ("name", "is_obstacle"),
     [
         ("rabbit@n1", True), ("rabbit@n1.example.com", True), ("emqx@192.0.2.11", True), ("rabbit@localhost", False),
-        ("rabbit@n10", False), ("n1", False),
+        ("rabbit@n10", False), ("n1", False), ("Mnesia.chat@n1", True),
     ],
 )  # fmt: skip
 def test_data_under_the_host_name_is_an_obstacle(tmp_path: Path, name: str, is_obstacle: bool) -> None:
