@@ -142,6 +142,8 @@ class Discovery:
         linked = set[str]()
         for path in sorted(usage.programs):
             self._add_program(path, is_service=False)
+            for file in self._software.find_version_choices(path, (item.directory for item in usage.commands)):
+                self._add_configuration(file)
             if (location := self._machine.locate(path)).is_file:
                 linked.update(find_libraries(self._machine, location.path).found)
         for path in sorted(usage.libraries - linked):

@@ -34,6 +34,9 @@ _NO_PROJECT = re.compile(
 _EDITABLE_INSTALLATION = re.compile(r".*\.(pth|egg-link)|__editable__.*\.py")
 _REQUIREMENT = re.compile(r"Requires-Dist: ([\w.-]{1,200}+)(?!.{0,500}\bextra\b)")
 """A line of METADATA with a dependency that is not optional."""
+_MANAGED_VERSION = re.compile(r"(/.+?)/(?:versions|installs)/(?:[^/]+/){1,2}bin/[^/]+")
+"""An interpreter in the directory of a version manager, such as nvm, pyenv, rbenv or asdf."""
+_VERSION_FILES = (".nvmrc", ".node-version", ".python-version", ".ruby-version", ".tool-versions")
 _WORD = re.compile(r"[\w-]{1,200}")
 _PACKAGE_NAME = re.compile(r'"((?:@[\w.-]{1,214}/)?[\w.-]{1,214})"[ \t]*:')
 
@@ -67,6 +70,18 @@ class SoftwareSearch:
                     yield from self._split(root, name)
             elif location.is_file and not is_packaged and name != location.path and is_below(name, "/usr/local"):
                 yield name, True
+
+    def find_version_choices(self, program: str, directories: Iterable[str]) -> Iterator[str]:
+        """Yield the files with which a version manager chooses the program, for processes in these directories.
+
+        Both nodes may have every version, so these files can be their only difference.
+        """
+        if match := _MANAGED_VERSION.fullmatch(program):
+            places = (os.path.dirname(match[1]), *filter(None, directories))
+            paths = (os.path.join(place, name) for place in places for name in _VERSION_FILES)
+            for path in (f"{match[1]}/alias/default", f"{match[1]}/version", *paths):
+                if self._machine.locate(path).is_file:
+                    yield path
 
     def is_project(self, directory: str) -> bool:
         return any(self._machine.locate(f"{directory}/{name}").is_file for name in _PROJECT_FILES)

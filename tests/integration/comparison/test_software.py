@@ -309,6 +309,31 @@ def test_running_process_shows_where_a_wrapper_has_led(tmp_path: Path) -> None:
     assert "file:/opt/erp/lib/driver.jar" in compare(n1, n2, requirements)
 
 
+@pytest.mark.parametrize(
+    ("installation", "selector"),
+    [
+        ("/home/kim/.nvm/versions/node/v20", "/home/kim/.nvm/alias/default"),
+        ("/home/kim/.nvm/versions/node/v20", "/data/web/.nvmrc"),
+        ("/root/.pyenv/versions/3.12", "/root/.pyenv/version"),
+        ("/opt/rbenv/versions/3.3", "/data/web/.ruby-version"),
+        ("/home/kim/.asdf/installs/nodejs/20", "/home/kim/.tool-versions"),
+    ],
+)
+def test_switch_between_interpreters_that_both_nodes_have(tmp_path: Path, installation: str, selector: str) -> None:
+    n1, n2 = nodes = create_pair(tmp_path, "")
+    for node in nodes:
+        install(node, {f"{installation}/bin/run": "1", selector: "old\n"})
+    requirements = run_process(n1)
+    (n1.root / "proc/7/exe").unlink()
+    (n1.root / "proc/7/exe").symlink_to(f"{installation}/bin/run")
+    (n1.root / "proc/7/cwd").symlink_to("/data/web")
+    assert compare(n1, n2, requirements) == {}
+    n1.write(selector, "new\n")
+    ((key, message),) = compare(n1, n2, requirements).items()
+    assert key == f"file:{selector}"
+    assert not message.startswith("notable")
+
+
 def test_additional_jar_is_breaking_although_every_other_has_its_own_key(tmp_path: Path) -> None:
     n1, n2 = create_pair(tmp_path, "")
     requirements = run_process(n1)
