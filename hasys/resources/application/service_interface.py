@@ -152,6 +152,10 @@ class Service(ABC):
         """Return whether an adopted service is still starting. :meth:`start` then waits for it."""
         return False
 
+    async def find_unnoticed_exit(self) -> ServiceExit | None:
+        """Return an exit that :meth:`wait_for_exit` would find only at its next check."""
+        return None
+
     async def is_running_unrecorded(self) -> bool:
         """Return whether the service runs although hasys did not start it. Nothing is changed."""
         return False

@@ -313,6 +313,8 @@ class SupervisedDriver(Driver):
         if remaining > 0:
             with anyio.move_on_after(remaining):
                 return await self._service.wait_for_exit()
+            if result := await self._service.find_unnoticed_exit():
+                return result
         self._start_time_passed = True
         await self._report_escaped_processes()
         self._update_condition_from_status()

@@ -25,6 +25,7 @@ import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.unit_status import UnitStatus
 from hasys.resources.application.cgroup import CompositeCgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
@@ -211,7 +212,10 @@ class SystemdService(Service):
         await self._systemctl.call("reset-failed", "--", self._unit, timeout=START_QUERY_TIMEOUT_SECONDS)
         code, output = await self._run_start_job(status, enabled_triggers)
         if code:
-            await self._capture_journal()
+            with contextlib.suppress(TemporaryError):
+                status = await self._query_unit()
+            if detail := await self._capture_journal(status):
+                output = concat(output.removesuffix("."), ": ", detail)
             raise StartFailed(concat(self._unit, ": ", output), code)
         status = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
         if status["ConditionResult"] == "no" and not status.is_active_or_pending:
@@ -360,6 +364,9 @@ class SystemdService(Service):
         finally:  # An agent that stops gracefully, perhaps for a downgrade, must leave the unit startable.
             self._allow_start()
 
+    async def find_unnoticed_exit(self) -> ServiceExit | None:
+        return None if self.paths.cgroup.is_populated() else await self._poll_unit_exit()
+
     async def wait_for_external_start(self) -> None:
         self._set_start_link(self._systemctl.agent_sentinel)  # After a fence, nothing may start the unit.
         try:
@@ -391,15 +398,16 @@ class SystemdService(Service):
         if status.is_restarting or status.is_exiting or not status.is_active_or_pending:
             exit_status = status["ExecMainStatus"]
             code = int(exit_status) if exit_status.isdecimal() else None
-            await self._capture_journal()
+            detail = await self._capture_journal(status)
+            cause = msg(
+                "systemd_unit.not_active",
+                "{unit} is {active_state} ({result})",
+                unit=self._unit,
+                active_state=status["ActiveState"],
+                result=status["Result"] or "unknown",
+            )
             return ServiceExit(
-                msg(
-                    "systemd_unit.not_active",
-                    "{unit} is {active_state} ({result})",
-                    unit=self._unit,
-                    active_state=status["ActiveState"],
-                    result=status["Result"] or "unknown",
-                ),
+                concat(cause, ": ", detail) if detail else cause,
                 code,
                 may_be_intended=status["Result"] not in CRASH_RESULTS,
                 stopped_with=await self._dependencies.find_stopped(status),
@@ -413,13 +421,14 @@ class SystemdService(Service):
             self._set_warning(str(e))
         return None
 
-    async def _capture_journal(self) -> None:
-        """Copy the end of the unit's journal to the output file, so that a failure shows it as for any other
-        program.
-        """
+    async def _capture_journal(self, status: UnitStatus) -> str:
+        """Copy the end of the unit's journal to the output file, and return the program's reason to fail, or ""."""
         journal = await self._systemctl.journal_tail(self._unit)
         with contextlib.suppress(OSError):
             self.log_file.write_text(journal)
+        if status["Result"] != "exit-code" or not status["InvocationID"]:  # The program was killed, or has not run.
+            return ""
+        return best_error_line(await self._systemctl.read_run_output(status["InvocationID"]))
 
     async def _reconcile_unit(self, status: UnitStatus) -> None:
         """Repair the drop-in and report risks. The unit may have changed: ``systemctl revert`` removes all drop-ins."""

@@ -92,14 +92,14 @@ class Systemctl:
 
     async def journal_tail(self, unit: str) -> str:
         """Return the last lines that the unit wrote to the journal, or "" if there are none."""
-        command = (
-            self.journalctl,
-            "--no-pager",
-            "--quiet",
-            "--output=cat",
-            f"--lines={JOURNAL_LINES}",
-            f"--unit={unit}",
-        )
+        return await self._read_journal(f"--unit={unit}")
+
+    async def read_run_output(self, invocation: str) -> str:
+        """Return the last lines of one run of a unit, without those that systemd has logged about it."""
+        return await self._read_journal(f"_SYSTEMD_INVOCATION_ID={invocation}")
+
+    async def _read_journal(self, match: str) -> str:
+        command = (self.journalctl, "--no-pager", "--quiet", "--output=cat", f"--lines={JOURNAL_LINES}", match)
         with contextlib.suppress(OSError):
             code, text = await self._runner.run(command, QUERY_TIMEOUT_SECONDS, key=self.journalctl)
             return text if code == 0 else ""

@@ -50,6 +50,7 @@ class FakeSystemd:
         self.hanging_starts = 0
         """The number of upcoming starts that never finish."""
         self.log: list[str] = []
+        self.run_outputs: dict[str, str] = {}
         self.runtime_dir.mkdir()
 
     @property
@@ -61,6 +62,9 @@ class FakeSystemd:
 
     async def journal_tail(self, unit: str) -> str:
         return "printed\n"
+
+    async def read_run_output(self, invocation: str) -> str:
+        return self.run_outputs.get(invocation, "")
 
     async def _wait_for_answer(self, timeout: float) -> None:
         await anyio.sleep(min(self.latency, timeout))
@@ -642,3 +646,36 @@ async def test_busy_unit_reaches_its_own_timeout_and_can_then_extend_it(
         sign = ""
         await anyio.sleep(300)
         assert harness.starts == (2 if limit == "infinity" else 1)
+
+
+@pytest.mark.parametrize("job_fails", [False, True])
+@pytest.mark.parametrize("result", ["exit-code", "signal"])
+async def test_failure_quotes_a_program_that_has_exited_with_an_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, result: str, job_fails: bool
+) -> None:
+    harness = UnitHarness(tmp_path)
+    call = harness.systemd.call
+
+    async def fail_start(*args: str, timeout: float = 0) -> tuple[int, str]:
+        return (1, "Job failed.") if job_fails and args[0] == "start" else await call(*args)
+
+    monkeypatch.setattr(harness.systemd, "call", fail_start)
+    harness.systemd.skips_start = True
+    harness.systemd.run_outputs = {"a": "error of an earlier run\n", "b": "opening\nlocked; remove .lock\n"}
+    harness.systemd.properties |= {"InvocationID": "b", "ExecMainStatus": "1", "Result": result}
+    await harness.driver.run()
+    assert (": locked; remove .lock;" in harness.condition[1]) == (result == "exit-code")
+
+
+async def test_unit_that_exits_within_its_start_time_never_counts_as_running(tmp_path: Path) -> None:
+    harness = UnitHarness(
+        tmp_path, restart=pb.Restart(retries=0, start_time={"seconds": 1}), check_interval={"seconds": 2}
+    )
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(harness.driver.run)
+        await anyio.sleep(0.5)
+        harness.systemd.set_unit_state("failed", "failed")
+        harness.systemd.latency = 0.4
+        await anyio.sleep(0.7)
+        assert harness.condition[0] is State.STARTING
+    assert harness.condition[0] is State.FAILED

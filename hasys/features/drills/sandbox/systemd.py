@@ -128,6 +128,10 @@ class SandboxSystemctl(Systemctl):
             text = text if code == 0 else ""
         return "\n".join(filter(None, (text, self._log_files.read_new(program))))
 
+    async def read_run_output(self, invocation: str) -> str:
+        """Return nothing, because a drill quotes :meth:`journal_tail`, which also has the unit's log files."""
+        return ""
+
     async def _run(self, timeout: float, *words: str) -> tuple[int, str]:
         return await super()._run(max(timeout, MIN_CALL_TIMEOUT_SECONDS), *words)
 
