@@ -36,6 +36,7 @@ SHOP_SCRIPT = """\
 # A drill must provide its user, directory and settings, the database, and no other systemd.
 test "$(id -un):$PWD:$COLOUR" = "daemon:/usr/share:blue" || exit 3
 test -n "$HASYS_DRILL" || exec sleep 47311
+test -d /run/lock/shop || exit 5
 pg_isready -h /run/postgresql >"$STATE_DIRECTORY/database" || exit 4
 exec sleep 47311
 """
@@ -121,6 +122,7 @@ def shop() -> Iterator[ShopCluster]:
             (units / "shop.env").write_text("COLOUR=blue\n")
             (units / "shop.service").write_text(SHOP_UNIT.format("/etc/systemd/system/shop.sh"))
             (units / "shop-cache.service").write_text("[Service]\nExecStart=/bin/sleep 47312\n")
+            machine.run("mkdir", "-p", "/run/lock/shop")
             machine.run("systemctl", "daemon-reload")
         cluster.wait_ready()
         first = cluster.machine("n1")

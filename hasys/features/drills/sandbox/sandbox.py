@@ -89,6 +89,8 @@ def build(
             ) from e
     for point, depth in FRESH_DIRECTORIES.items():
         _mount_skeleton_directory(point, depth, f"{staging}/{point[1:].replace('/', '.')}", root)
+    if os.path.isdir(locks := f"{root}/run/lock"):  # Debian's systemd covers it, unless it is a mount point.
+        namespaces.bind(locks, locks, NODEV | NOSUID)
     for path in _hidden_install_paths():
         os.makedirs(root + path, exist_ok=True)
         namespaces.mount("drill", root + path, "overlay", NODEV | NOSUID, _read_only_overlay_options(path, staging))
