@@ -24,7 +24,7 @@ list() {{ ldapsearch "${{options[@]}}" -b dc=example,dc=com objectClass=device c
 """
 DIRECTORY_SERVER = Service(
     "dirsrv@office",
-    Software(["389-ds-base"], _SETUP, recommends=True),
+    Software(["389-ds-base"], _SETUP),
     _CLIENT,
     Software(["ldap-utils"]),
     debian_release("389-ds-base", uses_patch=True),
