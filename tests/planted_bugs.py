@@ -40,6 +40,16 @@ class Fault:
 
 
 PAST_FAULTS = {
+    "repair-replaces-data": Fault(
+        "0.6.0",
+        "A repair replaced the data in /opt/NAME on a former Active, and mixed the files of two databases.",
+        Bug(
+            "features/protect/steps/preparation/file_plan.py",
+            "if not is_restore:",
+            "if False:",
+            "integration/protect/test_local_data.py",
+        ),
+    ),
     "location-acknowledges": Fault(
         "0.4.0",
         "A Standby acknowledged a write before it had arrived, and a failover lost it.",

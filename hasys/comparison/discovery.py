@@ -59,7 +59,7 @@ _INACTIVE_NAME = re.compile(
     r".*\.quarantine"
 )
 """The names of backups, editors' files and other entries that no service reads."""
-_CODE_OR_CONFIGURATION = re.compile(
+CODE_OR_CONFIGURATION = re.compile(
     r".*\.(py|sh|pl|rb|php|js|jar|war|so|lua|conf|cnf|cfg|ini|env|ya?ml|toml|properties|pem|crt|cer|key|jks|p12|keytab)"
     r"|.*(config|settings)[^/]{0,255}\.(json|xml)|.*/(server|web|context)\.xml"
 )
@@ -271,7 +271,7 @@ class Discovery:
         self._add_user(invocation.user)
         if directory != "/":
             self._add_directory(directory)
-            for argument in filter(_CODE_OR_CONFIGURATION.fullmatch, arguments):
+            for argument in filter(CODE_OR_CONFIGURATION.fullmatch, arguments):
                 self._add_mentioned_path(os.path.normpath(os.path.join(directory, argument)), depth=1)
         lines = significant_lines("\n".join([*arguments, *environment.values()]))
         if os.path.basename(program) in _SHELLS:
@@ -445,7 +445,7 @@ class Discovery:
         root = _APPLICATION_ROOT.match(path)
         if root and self._is_first_visit("application", root[0]):
             files = self._walk(root[0], skipped=DATA_DIRECTORIES | LIBRARY_DIRECTORIES)
-            for file in filter(_CODE_OR_CONFIGURATION.fullmatch, files):
+            for file in filter(CODE_OR_CONFIGURATION.fullmatch, files):
                 self._add(f"file:{file}")
 
     def _add_software(self, path: str) -> None:
@@ -516,7 +516,7 @@ class Discovery:
             self._add_application_tree(path)
         elif location.is_file and ".so" in os.path.splitext(path):
             self._add_library(path, is_plugin=True)
-        elif is_below(path, "/etc", "/usr/local/etc") or (location.is_file and _CODE_OR_CONFIGURATION.fullmatch(path)):
+        elif is_below(path, "/etc", "/usr/local/etc") or (location.is_file and CODE_OR_CONFIGURATION.fullmatch(path)):
             if not is_below(path, "/var") or not path.endswith(".key"):  # Name servers maintain their trust anchors.
                 self._add_configuration(path, depth)
                 self._add_application_tree(path)

@@ -94,7 +94,7 @@ def is_ignored(name: str) -> bool:
     return name in _LOCAL_NAMES or "hasys" in name or bool(TRANSIENT_NAME.fullmatch(name))
 
 
-def _is_data_directory(root: str, path: str) -> bool:
+def is_data_directory(root: str, path: str) -> bool:
     """Return whether a program writes to a directory, so that even code in it is not a part of the program."""
     parent, name = os.path.split(path)
     if name not in _MODULE_NAMES or path.endswith(_GENERATED_CODE):
@@ -118,7 +118,7 @@ def read_directory(root: str, directory: str, excluded: Collection[str]) -> Cont
             continue
         try:
             if entry.is_dir(follow_symlinks=False):
-                directories += [path] if is_library or not _is_data_directory(root, path) else []
+                directories += [path] if is_library or not is_data_directory(root, path) else []
             elif (is_certain := is_library or is_code(name)) or is_bin:
                 info = entry.stat(follow_symlinks=False)
                 if stat.S_ISLNK(info.st_mode):

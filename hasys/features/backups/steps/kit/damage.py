@@ -71,7 +71,8 @@ def find_damage(
     other_versions = {name for name in saved if name not in present or present[name].version != saved[name]}
     upgraded = [name for name in blueprint.software.wanted if name in other_versions]
     entries = (_tighten(entry, index.time, has_upgrades=bool(upgraded)) for entry in blueprint.entries)
-    plan = plan_files(replace(blueprint, entries=tuple(entries), programs=(), optional=()), files, installed, ())
+    tightened = replace(blueprint, entries=tuple(entries), programs=(), optional=())
+    plan = plan_files(tightened, files, installed, (), is_restore=True)
     older, kept = list[str](), list[str]()
 
     def is_damaged(path: str, entry: Entry | None = None) -> bool:

@@ -24,11 +24,14 @@ from hasys.features.protect.steps.preparation.blueprint import (
 from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files, has_same_content
 from hasys.features.protect.steps.preparation.inventory import Inventory
 from hasys.features.protect.steps.preparation.leftovers import Leftovers
+from hasys.features.protect.steps.preparation.local_data import LocalData
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.util.files import nearest_existing
 
 _MAX_LISTED_FILES = 10
+_SCRATCH_DIRECTORIES = ("log", "logs", "tmp", "temp", "cache")
+"""These differ between any two nodes, so a plan does not mention that they stay."""
 _INACTIVE_FILE = re.compile(r".*(~|\.((dpkg|ucf)-\w+|rpmnew|rpmsave|bak|old|orig|log|pid|lock)|-available/.*|/\.[^/]*)")
 
 
@@ -45,6 +48,8 @@ class FilePlan:
     removed: list[str] = field(default_factory=list)
     kept: list[str] = field(default_factory=list)
     """The paths that the source lacks, and that stay because a service or a job outside the group names them."""
+    data: list[str] = field(default_factory=list)
+    """The files and directories that differ, and that stay because they may be the only copy of the program's data."""
     programs: list[str] = field(default_factory=list)
     """The real paths here that name unpackaged software."""
     locations: dict[str, str] = field(default_factory=dict)
@@ -96,8 +101,13 @@ class FilePlan:
         ]
 
 
-def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_packages: Collection[str]) -> FilePlan:
-    """Return what differs. ``new_packages`` are being installed, so their default configuration counts for nothing."""
+def plan_files(
+    blueprint: Blueprint, files: Files, inventory: Inventory, new_packages: Collection[str], *, is_restore: bool = False
+) -> FilePlan:
+    """Return what differs. ``new_packages`` are being installed, so their default configuration counts for nothing.
+
+    Only a restore from a backup replaces the data in a program's tree.
+    """
     plan, versions = FilePlan(), {package.name: package.version for package in blueprint.software.packages}
     directories, fresh, optional = {"": ""}, set[str](), set(blueprint.optional)
     installed = {path for path in optional if path.endswith(DIST_INFO) and find_metadata(path)}
@@ -147,6 +157,8 @@ def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_pac
             fresh.add(entry.path)
         if entry.type == DIRECTORY:
             directories[entry.path] = path
+    if not is_restore:
+        _spare_data(plan, LocalData(blueprint, files, inventory, plan.locations, fresh), new_packages)
     known = {*plan.locations.values(), *plan.locations}
     plan.programs = [
         directories.get(path) or f"{directories[parent]}/{os.path.basename(path)}"
@@ -161,6 +173,15 @@ def plan_files(blueprint: Blueprint, files: Files, inventory: Inventory, new_pac
         path for path in dict.fromkeys((*plan.removed, *extra)) if gone.isdisjoint(map(str, Path(path).parents))
     ]
     return plan
+
+
+def _spare_data(plan: FilePlan, local: LocalData, new_packages: Collection[str]) -> None:
+    spared = {plan.locations[entry.path]: data for entry in plan.written if (data := local.find(entry, new_packages))}
+    plan.data = sorted({path for path in spared.values() if os.path.basename(path) not in _SCRATCH_DIRECTORIES})
+    plan.written = [entry for entry in plan.written if plan.locations[entry.path] not in spared]
+    plan.replaced, plan.newer = (
+        [path for path in paths if path not in spared] for paths in (plan.replaced, plan.newer)
+    )
 
 
 def _permissions(entry: Entry) -> object:

@@ -83,7 +83,8 @@ class Gap:
         excluded = (*blueprint.managed_paths, *needs.replicated, *needs.skipped, *list_own_paths(self._config))
         if unknown := self.accounts.unknown:
             blueprint = replace(blueprint, entries=directory_service.with_numeric_owners(blueprint.entries, unknown))
-        return plan_files(blueprint, Files(self._examiner, excluded), self.inventory, self.new_packages)
+        files = Files(self._examiner, excluded)
+        return plan_files(blueprint, files, self.inventory, self.new_packages, is_restore=bool(blueprint.copies))
 
     @cached_property
     def settings(self) -> SettingsPlan:
@@ -217,6 +218,15 @@ class Gap:
                 "these files were changed later than on {source}, so check that {source} has the right ones: {names}",
                 source=source,
                 names=list_names(self.files.newer),
+            )
+        if self.files.data:
+            yield msg(
+                "preparation.kept_data",
+                "these paths differ from those on {source}, but stay because they may hold data that only this node "
+                "has: {names}; replicate the data that the service needs, or move a path away and run the command "
+                "again to get that of {source}",
+                source=source,
+                names=list_names(self.files.data),
             )
         if self.files.kept:
             yield msg(
