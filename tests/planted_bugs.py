@@ -40,6 +40,16 @@ class Fault:
 
 
 PAST_FAULTS = {
+    "repair-overwrites-late-write": Fault(
+        "0.6.0",
+        "A repair destroyed what was written to a file after the quarantine had got its copy.",
+        Bug(
+            "features/protect/steps/preparation/file_copy.py",
+            "if plan.signatures is not None and not",
+            "if False and not",
+            "integration/protect/test_local_data.py",
+        ),
+    ),
     "repair-replaces-data": Fault(
         "0.6.0",
         "A repair replaced the data in /opt/NAME on a former Active, and mixed the files of two databases.",

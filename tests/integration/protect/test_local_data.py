@@ -1,13 +1,16 @@
 """Repair a program whose tree also holds data that is not replicated, and check that none of it is lost."""
 
 import os
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from hasys.features.protect.steps.preparation.file_copy import copy_files
+from hasys.model.errors import Refused
 from hasys.model.preparation import Needs
+from tests.support.messages import pattern
 from tests.support.offered_tree import Source
 from tests.support.surveyed_files import write
 
@@ -73,3 +76,32 @@ async def test_file_with_a_breaking_difference_is_replaced_even_among_data(tmp_p
     write(root, {"data/env": "1", "data/orders": "current"})
     await copy_files(source.plan(), source, print)
     assert read_tree(root) == {"data/env": "2", "data/orders": "current"}
+
+
+@pytest.mark.parametrize("name", ["replaced", "missing", "extra", "directory/inner"])
+async def test_file_that_is_written_after_the_quarantine_got_its_copy_stays(tmp_path: Path, name: str) -> None:
+    root = write(tmp_path / "app", dict.fromkeys(("replaced", "missing", "directory"), "theirs"))
+    source = Source(root, mirrored=(str(root),))
+    write(root, dict.fromkeys(("replaced", "extra", "directory/inner"), "ours"))
+    plan = source.plan()
+    write(root, {name: "written meanwhile"})
+    with pytest.raises(Refused, match=pattern("preparation.path_changed")):
+        await copy_files(plan, source, print)
+    assert (root / name).read_text() == "written meanwhile"
+
+
+async def test_file_that_is_written_while_its_replacement_arrives_stays(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = Source(root := write(tmp_path / "app", {"large": "x" * (8 << 20)}))
+    write(root, {"large": "ours"})
+    read = source.read
+
+    async def read_and_write(ranges: Sequence[tuple[str, int, int]]) -> list[bytes | None]:
+        write(root, {"large": "written meanwhile"} if ranges[0][1] else {})
+        return await read(ranges)
+
+    monkeypatch.setattr(source, "read", read_and_write)
+    with pytest.raises(Refused, match=pattern("preparation.path_changed")):
+        await copy_files(source.plan(), source, print)
+    assert read_tree(root) == {"large": "written meanwhile"}

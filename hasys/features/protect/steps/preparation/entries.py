@@ -100,6 +100,20 @@ class Files:
         return entry._replace(size=info.st_size, modified_ns=info.st_mtime_ns, content=content, fact=attributes)
 
 
+def sign_tree(path: str) -> frozenset[tuple[int, int, int]]:
+    """Return a value that changes when a file at or below a path is written. It is empty if there is no file.
+
+    The time of the last status change is of no use, because the replacement of another hard link changes it too.
+    """
+    inner = os.walk(path) if not os.path.islink(path) else ()
+    found = set()
+    for name in (path, *(f"{parent}/{name}" for parent, _, names in inner for name in names)):
+        with suppress(FileNotFoundError, NotADirectoryError):
+            if not stat.S_ISDIR((info := os.lstat(name)).st_mode):
+                found.add((info.st_ino, info.st_size, info.st_mtime_ns))
+    return frozenset(found)
+
+
 def read_xattrs(path: str) -> dict[str, str]:
     """Return the extended attributes that are copied. The Standby's own policy assigns the SELinux label."""
     with suppress(OSError):

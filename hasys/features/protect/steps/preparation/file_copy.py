@@ -15,7 +15,7 @@ from typing import BinaryIO
 from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.features.protect.steps.preparation.blueprint import DIRECTORY, FILE, LINK, Entry
 from hasys.features.protect.steps.preparation.channel import Reader
-from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, read_xattrs
+from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, read_xattrs, sign_tree
 from hasys.features.protect.steps.preparation.file_plan import FilePlan
 from hasys.linux import file_attributes, selinux
 from hasys.model.coded_messages import msg
@@ -31,6 +31,7 @@ _PROGRESS_BYTES = 256 << 20
 async def copy_files(plan: FilePlan, channel: Reader, on_progress: Callable[[str], None]) -> None:
     """Change the files. The caller has put those that are replaced or removed into the quarantine."""
     for path in plan.removed:
+        _require_unchanged(plan, path)
         with _pinned(path) as place:
             if place.is_dir() and not place.is_symlink():
                 shutil.rmtree(place)
@@ -38,6 +39,7 @@ async def copy_files(plan: FilePlan, channel: Reader, on_progress: Callable[[str
                 place.unlink(missing_ok=True)
     for entry in plan.written:
         if entry.type != FILE:
+            _require_unchanged(plan, plan.locations[entry.path])
             create_entry(entry, plan.locations[entry.path])
     files = [entry for entry in plan.written if entry.type == FILE]
     total, done, links = sum(entry.size for entry in files), 0, dict[str, str]()
@@ -45,7 +47,7 @@ async def copy_files(plan: FilePlan, channel: Reader, on_progress: Callable[[str
         heads = await channel.read([(entry.path, 0, _first_length(entry)) for entry in batch])
         for entry, head in zip(batch, heads, strict=True):
             if head is not None:  # Otherwise the source no longer has the file either.
-                await _write_file(entry, plan.locations[entry.path], head, channel, links)
+                await _write_file(entry, plan, head, channel, links)
         before, done = done, done + sum(entry.size for entry in batch)
         if done // _PROGRESS_BYTES > before // _PROGRESS_BYTES:
             on_progress(
@@ -68,7 +70,8 @@ def create_entry(entry: Entry, path: str) -> None:
         _adjust(place, entry)
 
 
-async def _write_file(entry: Entry, path: str, head: bytes, channel: Reader, links: dict[str, str]) -> None:
+async def _write_file(entry: Entry, plan: FilePlan, head: bytes, channel: Reader, links: dict[str, str]) -> None:
+    _require_unchanged(plan, path := plan.locations[entry.path])
     with _pinned(path) as place:
         _make_room(place, entry)
         if entry.same_as and (first := links.setdefault(entry.same_as, path)) != path:
@@ -85,6 +88,13 @@ async def _write_file(entry: Entry, path: str, head: bytes, channel: Reader, lin
             file.flush()
             _set_permissions(file.fileno(), entry)
             os.utime(file.fileno(), ns=(entry.modified_ns, entry.modified_ns))
+            _require_unchanged(plan, path)  # A large file takes minutes to arrive.
+
+
+def _require_unchanged(plan: FilePlan, path: str) -> None:
+    """Refuse to destroy what the quarantine lacks. A job can write here, or the group can fail over to this node."""
+    if plan.signatures is not None and not sign_tree(path) <= plan.signatures.get(path, frozenset()):
+        raise _changed(path)
 
 
 def _append(file: BinaryIO, data: bytes) -> None:

@@ -21,7 +21,7 @@ from hasys.features.protect.steps.preparation.blueprint import (
     describe_paths,
     list_names,
 )
-from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files, has_same_content
+from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files, has_same_content, sign_tree
 from hasys.features.protect.steps.preparation.inventory import Inventory
 from hasys.features.protect.steps.preparation.leftovers import Leftovers
 from hasys.features.protect.steps.preparation.local_data import LocalData
@@ -55,6 +55,8 @@ class FilePlan:
     locations: dict[str, str] = field(default_factory=dict)
     """The real path of each entry here, where a directory may be a link to another disk."""
     obstacles: list[str] = field(default_factory=list)
+    signatures: dict[str, frozenset[tuple[int, int, int]]] | None = None
+    """The state of the replaced and removed paths before the quarantine got its copy. With None, nothing is checked."""
 
     def describe(self) -> Iterator[str]:
         copied = [entry for entry in self.written if entry.type != DIRECTORY and entry.root]
@@ -172,6 +174,7 @@ def plan_files(
     plan.removed = [
         path for path in dict.fromkeys((*plan.removed, *extra)) if gone.isdisjoint(map(str, Path(path).parents))
     ]
+    plan.signatures = {path: sign_tree(path) for path in (*plan.replaced, *plan.removed)}
     return plan
 
 
