@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from hasys.features.protect.steps.preparation.file_copy import copy_files
+from hasys.features.protect.steps.preparation.file_plan import check_space
 from hasys.model.errors import Refused
 from hasys.model.preparation import Needs
-from tests.support.messages import pattern
+from tests.support.messages import has_message, pattern
 from tests.support.offered_tree import Source
 from tests.support.surveyed_files import write
 
@@ -105,3 +106,11 @@ async def test_file_that_is_written_while_its_replacement_arrives_stays(
     with pytest.raises(Refused, match=pattern("preparation.path_changed")):
         await copy_files(source.plan(), source, print)
     assert read_tree(root) == {"large": "written meanwhile"}
+
+
+def test_plan_needs_space_for_the_quarantine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    source = Source(root := write(tmp_path / "app", {"a.jar": "2"}))
+    write(root, {"a.jar": "1" * 100_000})
+    monkeypatch.setattr(f"{check_space.__module__}.has_space", lambda _, size: size < 50_000)
+    (obstacle,) = check_space(source.plan(), 0, tmp_path / "replaced-files")
+    assert has_message(obstacle, "preparation.no_space")

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from hasys.comparison.software.listing import DIST_INFO, find_metadata, is_in_library
-from hasys.config.state.quarantine import has_space
+from hasys.config.state.quarantine import disk_usage, has_space
 from hasys.features.protect.steps.preparation.blueprint import (
     ABSENT,
     DIRECTORY,
@@ -202,11 +202,16 @@ def _find_extra_files(blueprint: Blueprint, files: Files, inventory: Inventory, 
                     yield path
 
 
-def check_space(plan: FilePlan, package_bytes: int) -> Iterator[str]:
-    """Yield an obstacle for each file system that is too small. An archive has about a third of its package's size."""
+def check_space(plan: FilePlan, package_bytes: int, quarantine: Path | None = None) -> Iterator[str]:
+    """Yield an obstacle for each file system that is too small. An archive has about a third of its package's size.
+
+    ``quarantine`` is the directory that gets a copy of the replaced and removed files.
+    """
     by_root = Counter({"/usr": package_bytes, "/var": package_bytes // 3})
     for entry in plan.written:
         by_root[entry.root or entry.path] += entry.size
+    if quarantine is not None:
+        by_root[str(quarantine)] += sum(disk_usage(Path(path)) for path in (*plan.replaced, *plan.removed))
     needed, examples = Counter[Path](), dict[int, Path]()
     for root, size in by_root.most_common():
         directory = nearest_existing(Path(root))

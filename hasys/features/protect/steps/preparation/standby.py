@@ -42,6 +42,7 @@ from hasys.util import commands, systemd
 from hasys.util.files import replacing
 
 _MAX_FINDINGS = 20
+_QUARANTINE_DIRECTORY = "replaced-files"
 
 
 class Gap:
@@ -115,7 +116,8 @@ class Gap:
         if self.packages:
             findings = apt.check(self.packages) if uses_apt() else dnf.check(self.packages, software.principal)
         findings += self.lookup.judge(self.accounts.unknown)
-        space = check_space(self.files, sum(package.size for package in self.packages))
+        package_bytes = sum(package.size for package in self.packages)
+        space = check_space(self.files, package_bytes, self._config.data_dir / _QUARANTINE_DIRECTORY)
         obstacles = (*self.accounts.obstacles, *busy, *findings.obstacles, *self._check_packages(), *space)
         return units, Findings((*obstacles, *self.files.obstacles), findings.warnings, findings.fixes)
 
@@ -365,7 +367,10 @@ class Preparation:
         needs = self._blueprint.needs
         reason = msg("preparation.quarantine_reason", "they differed from the files on {node}", node=needs.source)
         origin = Origin("Group", needs.group, needs.group, os.path.commonpath(paths), reason, is_expected=True)
-        sources, parent = {path.lstrip("/"): Path(path) for path in paths}, self._config.data_dir / "replaced-files"
+        sources, parent = (
+            {path.lstrip("/"): Path(path) for path in paths},
+            self._config.data_dir / _QUARANTINE_DIRECTORY,
+        )
         entry = Quarantine(self._config.quarantine_index_dir).copy(origin, sources, parent)
         self._report(
             msg(
