@@ -11,8 +11,8 @@ from functools import cached_property
 from hasys.model.difference_rules import PRIVATE_PREFIX
 
 MAX_SETTINGS = 150
-_MANAGED_TEXT = re.compile(
-    r"^# hasys (?:clients )?begin(?>.*?^# hasys (?:clients )?(?=begin|ends?$))ends?$|^[^\n]*# by hasys[^\n]*$",
+MANAGED_TEXT = re.compile(
+    r"^# hasys (?:clients )?begin(?>.*?^# hasys (?:clients )?(?=begin|ends?$))ends?$\n?|^[^\n]*# by hasys[^\n]*\n?",
     re.MULTILINE | re.DOTALL,
 )
 """The blocks and lines that hasys adds to the files of PostgreSQL."""
@@ -80,7 +80,7 @@ class Digester:
 def significant_lines(text: str) -> list[str]:
     """Return the lines of a file without comments, blank lines and repeated spaces. Indentation is kept."""
     lines = []
-    for line in _MANAGED_TEXT.sub("", text).splitlines():
+    for line in MANAGED_TEXT.sub("", text).splitlines():
         content = line.strip()
         if content and not _COMMENT.match(content) and not _OVERRIDDEN_SETTING.match(content):
             comment = _TRAILING_COMMENT.search(content, max(content.rfind('"'), content.rfind("'")) + 1)

@@ -23,10 +23,11 @@ from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import MAX_TEXT_BYTES, Entry, Location, Machine, is_below, is_remote
 from hasys.comparison.packages import PackageDatabase, hash_file
 from hasys.comparison.pins import describe_pins
+from hasys.comparison.script_text import is_script, script_lines
 from hasys.comparison.software.digests import SoftwareDigests
 from hasys.comparison.software.listing import DIST_INFO, find_metadata
 from hasys.comparison.units import is_being_generated, read_unit
-from hasys.model.difference_rules import DEFAULT, LOOKUP_SEPARATOR, NO_PASSWORD, UNLIMITED
+from hasys.model.difference_rules import DEFAULT, LOOKUP_SEPARATOR, NO_PASSWORD, SCRIPT_TEXT, UNLIMITED
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
 from hasys.util import certificate_validity
@@ -306,7 +307,10 @@ class Examiner:
         )
         settings = digester.describe_settings(path, parse_settings(lines), is_public=is_public) if has_names else {}
         interpreter = tuple(text[2:].partition("\n")[0].split()) if text.startswith("#!") else ()
-        return FileContent(Fact(digester.describe_lines(path, lines), settings), References.of(lines), interpreter)
+        attributes = digester.describe_lines(path, lines)
+        if is_script(path, text):
+            attributes[SCRIPT_TEXT] = " ".join(digester.describe_lines(path, script_lines(path, text)).values())
+        return FileContent(Fact(attributes, settings), References.of(lines), interpreter)
 
     def _read_pem(self, path: str, location: Location, text: str) -> FileContent:
         attributes = {"content": self.digester.digest(path, "".join(text.split()))}

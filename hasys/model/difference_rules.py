@@ -32,6 +32,12 @@ DIRECTORY_SERVER = re.compile(r"(slapd|dirsrv@.+)\.service")
 """The units of LDAP servers."""
 VALIDITY = ("not_before", "not_after")
 """The attributes with the dates of a certificate, in seconds since 1970."""
+SCRIPT_TEXT = "portable_names"
+"""The attribute with the digests of a script's whole text, of which another node must share one.
+
+Version 0.5.0 takes an unknown attribute for a difference, and a changed ``content`` would end stored acceptances. It
+ignores this attribute in everything except certificates, so scripts borrow it.
+"""
 _RENEWAL_FRACTION = 0.1
 """Certificates whose ends are closer than this part of their lifetime were issued together, one for each node."""
 MAX_NAMED_SETTINGS = 4
@@ -133,9 +139,19 @@ def _describe_project_defect(kind: str, name: str, node: str) -> str:
 
 
 def _has_same_content(first: Mapping[str, str], second: Mapping[str, str]) -> bool:
-    return first.get("content") == second.get("content") or (
-        "portable" in first and first["portable"] == second.get("portable")
-    )
+    is_portable = "portable" in first and first["portable"] == second.get("portable")
+    return (first.get("content") == second.get("content") or is_portable) and not is_other_script(first, second)
+
+
+def get_script_text(attributes: Mapping[str, str]) -> str:
+    """Return the digests of a script, or "" for another file and for the fact of a node that runs version 0.5.0."""
+    return "" if "names" in attributes else attributes.get(SCRIPT_TEXT, "")
+
+
+def is_other_script(first: Mapping[str, str], second: Mapping[str, str]) -> bool:
+    """Return whether both facts have the digests of a script, and its text differs."""
+    ours, theirs = (set(get_script_text(attributes).split()) for attributes in (first, second))
+    return bool(ours and theirs) and ours.isdisjoint(theirs)
 
 
 def _is_empty(fact: NodeFact) -> bool:

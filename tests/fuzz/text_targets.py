@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from hasys.comparison import config_text, local_servers, pins, user_lookup
+from hasys.comparison import config_text, local_servers, pins, script_text, user_lookup
 from hasys.comparison.examination import References
 from hasys.comparison.machine import Machine
 from hasys.comparison.packages import Package
@@ -77,6 +77,7 @@ def application_settings(data: bytes) -> None:
     text, file = data.decode(errors="replace"), scratch.path("settings.xml")
     file.write_bytes(data)
     References.of(config_text.significant_lines(text))
+    script_text.script_lines("a.sh", text)
     for name in ("nsswitch.conf", "nslcd.conf"):
         scratch.path("lookup/etc").mkdir(parents=True, exist_ok=True)
         scratch.path(f"lookup/etc/{name}").write_bytes(b"passwd: ldap\n" + data)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
-from hasys.model.difference_rules import COVERAGE_PREFIXES, VALIDITY, NodeFact, assess
+from hasys.model.difference_rules import COVERAGE_PREFIXES, VALIDITY, NodeFact, assess, get_script_text
 from hasys.model.protected_paths import is_within
 from hasys.v1 import objects_pb2 as pb
 
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 BREAKING, NOTABLE = "Breaking", "Notable"
 MAX_SUMMARY_CHARS = 240
+_TEXT_SUFFIX = "/text"
 _KIND_ORDER = (
     "service", "data", "package", "software", "unit", "user", "group", "uid", "gid", "mount", "program", "library",
 )  # fmt: skip
@@ -97,7 +98,19 @@ def _is_left_local(spec: pb.GroupSpec, key: str) -> bool:
 def _covers(acceptance: pb.DifferenceAcceptance, difference: pb.Difference, nodes: Iterable[str]) -> bool:
     if difference.key.startswith(COVERAGE_PREFIXES):
         return True  # These facts change with every move of the group.
-    return all(acceptance.fingerprints.get(node) == fact_fingerprint(difference.nodes[node]) for node in nodes)
+    current = list_fingerprints({node: difference.nodes[node] for node in nodes})
+    # An acceptance of version 0.5.0 has no fingerprint for the text of a script.
+    return all(
+        acceptance.fingerprints.get(name, value if name.endswith(_TEXT_SUFFIX) else "") == value
+        for name, value in current.items()
+    )
+
+
+def list_fingerprints(facts: Mapping[str, pb.Fact]) -> dict[str, str]:
+    """Return what an acceptance stores about the fact of each node."""
+    texts = {node + _TEXT_SUFFIX: get_script_text(fact.attributes).partition(" ")[0] for node, fact in facts.items()}
+    fingerprints = {node: fact_fingerprint(fact) for node, fact in facts.items()}
+    return fingerprints | {name: text for name, text in texts.items() if text}
 
 
 def fact_fingerprint(fact: pb.Fact) -> str:

@@ -102,7 +102,7 @@ def set_acceptances(group: pb.Group, keys: Collection[str], template: pb.Differe
     stored = {difference.key: difference for difference in comparison.differences}
     acceptances = [acceptance for acceptance in comparison.acceptances if acceptance.key not in keys]
     for key in sorted(keys) if template is not None else ():
-        fingerprints = {node: differences.fact_fingerprint(fact) for node, fact in stored[key].nodes.items()}
+        fingerprints = differences.list_fingerprints(stored[key].nodes)
         acceptances.append(pb.DifferenceAcceptance(key=key, fingerprints=fingerprints))
         acceptances[-1].MergeFrom(template or pb.DifferenceAcceptance())
     if sum(acceptance.ByteSize() for acceptance in acceptances) > MAX_ACCEPTANCE_BYTES:

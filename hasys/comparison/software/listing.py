@@ -15,7 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from hasys.comparison.config_text import Digester, significant_lines
+from hasys.comparison.config_text import Digester
+from hasys.comparison.script_text import SCRIPT_SUFFIXES, script_lines
 from hasys.util.files import read_or_empty
 
 MAX_ENTRIES = 200_000
@@ -40,7 +41,6 @@ _CODE_SUFFIXES = frozenset((
 MODULE_DIRECTORY = re.compile(r"lib(s|32|64|exec)?|plugins|modules|ext")
 MAX_SCRIPT_BYTES = 64 << 10
 """The size up to which a script may differ by the name of its node."""
-_SCRIPT_SUFFIXES = (".sh", ".py", ".php", ".js", ".mjs", ".cjs", ".rb", ".pl", ".lua")
 _OWN_LIBRARY = re.compile(r"/(node_modules|lib(64)?/python[\d.]{1,8}/site-packages)/")
 _LOCAL_NAMES = frozenset((".git", ".ssh", ".cache", ".npm", ".package-lock.json"))
 
@@ -81,11 +81,11 @@ def is_installed(root: str, path: str) -> bool:
 def describe_script(file: ProgramFile, digester: Digester) -> dict[str, str]:
     """Return the digests of a script that may hold the settings of its node. Other files have none."""
     is_small = stat.S_ISREG(file.info.st_mode) and file.info.st_size <= MAX_SCRIPT_BYTES
-    if not (is_small and file.path.endswith(_SCRIPT_SUFFIXES)) or is_in_library(file.path):
+    if not (is_small and file.path.endswith(SCRIPT_SUFFIXES)) or is_in_library(file.path):
         return {}
     text = read_or_empty(Path(file.path), MAX_SCRIPT_BYTES).decode("latin-1")
-    if file.path.endswith(".sh"):  # It has the comments of a configuration file, and settings such as NODE_ID.
-        return digester.describe_lines("", significant_lines(text))
+    if file.path.endswith(".sh"):  # It can have settings such as NODE_ID.
+        return digester.describe_lines("", script_lines(file.path, text))
     return {"content": digester.digest(text), "portable": digester.digest(digester.make_portable(text))}
 
 

@@ -20,6 +20,7 @@ from hasys.comparison.packages import hash_file, open_database
 from hasys.comparison.software.listing import ProgramFile, describe_script, is_in_library
 from hasys.config import NodeConfig
 from hasys.features.protect.steps.preparation.blueprint import ABSENT, DIRECTORY, FILE, LINK, Entry
+from hasys.model.difference_rules import is_other_script
 from hasys.model.protected_paths import check_replicable_file
 
 MAX_HASHED_BYTES = 256 << 20
@@ -130,4 +131,5 @@ def has_same_content(ours: Entry, theirs: Entry) -> bool:
     first, second = ours.fact, theirs.fact
     is_per_host = "secret" in first and "content" not in first
     is_adapted = first.get("content") != second.get("content") and first.get("portable", "") == second.get("portable")
+    is_adapted &= not is_other_script(first, second)
     return is_per_host or is_adapted or ("packaged" in first and "packaged" in second)
