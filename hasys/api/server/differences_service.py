@@ -26,9 +26,11 @@ from hasys.api.server import difference_updates, shared_config_differences
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.lease.wire import parse_secret
 from hasys.model import cluster_level
+from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Conflict, NotFound, Refused
 from hasys.model.log_format import escape_to_one_line
+from hasys.placement.node_conditions import is_manual_only_target
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.files import read_regular
 from hasys.v1 import api_pb2 as api
@@ -37,6 +39,8 @@ from hasys.v1 import store_pb2
 
 REPORT_LIFETIME_SECONDS = 45.0
 """The time for which a node's facts count as current. Its agent confirms them every ten seconds."""
+OVERDUE_SECONDS = 600.0
+"""The time without a comparison after which a group is not redundant. An agent has tried several times by then."""
 MAX_REPORT_BYTES = 2 * 1024 * 1024
 """The maximum size of the facts of one group on one node."""
 JOB_ALERT_DELAY_SECONDS = 60.0
@@ -63,10 +67,18 @@ class _GroupReports:
     """The version of the keys that each node has examined."""
     first_compared: dict[str, int] = field(default_factory=dict)
     """The revision of the store that includes the result of each node's first complete comparison."""
+    waiting_since: dict[str, float] = field(default_factory=dict)
+    """The time since which each of the other nodes has been without a comparison."""
     first_seen: dict[str, float] = field(default_factory=dict)
     """The time at which each difference that is held back appeared."""
     job_alert_at: float | None = None
     """The time at which new differences in jobs are announced, if there are any."""
+
+    def is_complete(self, node: str) -> bool:
+        """Return whether a node has a current report on the keys of all nodes."""
+        return node in self.facts and (
+            self.examined[node] == self.keys_version or all(key in self.facts[node].facts for key in self.keys)
+        )
 
 
 class DifferencesService:
@@ -78,24 +90,30 @@ class DifferencesService:
         writer: CommandWriter,
         secret: Path,
         clock: Callable[[], float] = time.monotonic,
+        get_view: Callable[[], ClusterView | None] = lambda: None,
     ) -> None:
         """``secret`` is the file with the lease secret, which all stores share."""
         self._secret = secret
         self._machine = machine
         self._writer = writer
         self._clock = clock
+        self._get_view = get_view
         self._reports: dict[str, _GroupReports] = {}
 
     async def get(self, request: api.GetDifferencesRequest, call: CallContext) -> api.DifferencesResponse:
         """Return how the other nodes of a group differ from its Active."""
         group = self._require_group(request.group)
-        active, reports = differences.reference_node(group), self._current_reports(group).facts
+        active, reports = differences.reference_node(group), self._current_reports(group)
         response = api.DifferencesResponse(
             group=request.group,
             active=active,
             omitted=group.status.comparison.omitted,
-            compared=len(reports[active].facts) if active in reports else 0,
-            unreported=sorted(node.name for node in group.spec.nodes if node.name not in reports),
+            compared=len(reports.facts[active].facts) if active in reports.facts else 0,
+            unreported=sorted(
+                node.name
+                for node in group.spec.nodes
+                if node.name not in reports.first_compared and not reports.is_complete(node.name)
+            ),
         )
         stored = {difference.key: difference for difference in group.status.comparison.differences}
         for item in differences.evaluate(group):
@@ -110,20 +128,46 @@ class DifferencesService:
             set_prose(view, message=item.message)
         return response
 
-    def list_uncompared(self, view: api.GroupView, revision: int) -> list[str]:
-        """Return the nodes of a redundant group whose first comparison is not part of the status at ``revision``.
+    def complete_status(self, view: api.GroupView, revision: int) -> None:
+        """Add the nodes of a redundant group whose comparison is not a part of the status at ``revision``.
 
-        They do not count against the redundancy. They can take over, and every new leader starts without reports.
+        At first they do not count against the redundancy. They can take over, and every new leader starts without
+        reports. Later they count like a difference, which prevents neither a failover nor planned work.
         """
         group = self._machine.group(view.name)
         if group is None or not view.redundant or self._machine.cluster_level < cluster_level.ROUTINE_OPERATIONS:
-            return []
+            return
         reports, active = self._current_reports(group), differences.reference_node(group)
         nodes = sorted(node for node, role in view.nodes.items() if role in ("Active", "Standby") and node != active)
-        nodes = [node for node in nodes if reports.first_compared.get(node, math.inf) > revision]
+        if reports.first_compared.get(active, math.inf) <= revision:
+            nodes = [node for node in nodes if reports.first_compared.get(node, math.inf) > revision]
         if not nodes or group.metadata.owner:
+            return
+        if not (reports.facts or any(self._machine.list(kind, view.name) for kind in _PROGRAM_KINDS)):
+            return
+        if overdue := self._list_overdue(group, reports, nodes if active in reports.first_compared else [active]):
+            alone = msg(
+                "api.comparison_overdue",
+                "{names} has not completed the comparison of nodes for {minutes} minutes or more, so a difference "
+                "would go unnoticed; look for CheckIncomplete in 'hasys events'",
+                names=", ".join(overdue),
+                minutes=round(OVERDUE_SECONDS / 60),
+            )
+            view.redundant, view.only_differences = False, True
+            set_prose(view, alone=alone)
+        else:
+            view.uncompared.extend(nodes)
+
+    def _list_overdue(self, group: pb.Group, reports: _GroupReports, nodes: list[str]) -> list[str]:
+        """Return the nodes for which this leader has waited too long, if a difference would count against them."""
+        name, now, active = group.metadata.name, self._clock(), differences.reference_node(group)
+        nodes = [node for node in nodes if now - reports.waiting_since.get(node, now) > OVERDUE_SECONDS]
+        cluster = self._get_view() if nodes and group.spec.mode != pb.GroupSpec.Farm else None
+        if cluster is None or name not in cluster.groups or cluster.now - cluster.leader_since <= OVERDUE_SECONDS:
             return []
-        return nodes if reports.facts or any(self._machine.list(kind, view.name) for kind in _PROGRAM_KINDS) else []
+        return [
+            node for node in nodes if node == active or not is_manual_only_target(node, cluster.groups[name], cluster)
+        ]
 
     async def accept(self, request: api.AcceptDifferencesRequest, call: CallContext) -> api.DifferencesResponse:
         """Accept differences as they are now, or revoke their acceptance, and return the new list."""
@@ -220,11 +264,7 @@ class DifferencesService:
             return
         reports.keys = sorted(difference_updates.wanted_keys(stored, reports.facts))
         reports.keys_version = sha256("\n".join(reports.keys).encode()).hexdigest()[:16] if reports.keys else ""
-        complete = [
-            node
-            for node, report in reports.facts.items()
-            if reports.examined[node] == reports.keys_version or all(key in report.facts for key in reports.keys)
-        ]
+        complete = list(filter(reports.is_complete, reports.facts))
         group = _copy(stored)
         difference_updates.update_differences(group, reports.facts)
         databases = [obj.postgresql for obj in self._machine.list("PostgreSQL", group.metadata.name)]
@@ -267,7 +307,11 @@ class DifferencesService:
         for node, received_at in list(reports.received_at.items()):
             if node not in members or self._clock() - received_at > REPORT_LIFETIME_SECONDS:
                 del reports.facts[node], reports.received_at[node], reports.examined[node]
-                reports.first_compared.pop(node, None)
+                if reports.first_compared.pop(node, None) is not None:
+                    reports.waiting_since[node] = received_at
+                reports.compared = None  # The node may come back with the same facts.
+        waiting = members - reports.first_compared.keys()
+        reports.waiting_since = {node: reports.waiting_since.get(node, self._clock()) for node in waiting}
         return reports
 
     def _require_group(self, name: str) -> pb.Group:

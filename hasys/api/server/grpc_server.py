@@ -121,14 +121,14 @@ class ApiServer:
         self._forwarder = Forwarder(config, engine)
         writer = CommandWriter(engine, config.name)
         streams = StreamLimiter()
-        differences = DifferencesService(machine, writer, config.lease_secret)
+        differences = DifferencesService(machine, writer, config.lease_secret, get_view=get_view)
         observer = LocalObserver(config)
         self._status = StatusService(
             machine,
             status_source,
             streams,
             observer.add_to_status,
-            differences.list_uncompared,
+            differences.complete_status,
         )
         metrics = metrics or StoreMetrics(lambda: 0.0)
         self._node_watches = NodeWatches(machine)

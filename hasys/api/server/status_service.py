@@ -53,11 +53,11 @@ class StatusService:
         source: StatusBuilder,
         streams: StreamLimiter,
         add_local_groups: Callable[[api_pb2.StatusResponse, str], Awaitable[None]] | None = None,
-        list_uncompared: Callable[[api_pb2.GroupView, int], list[str]] = lambda view, revision: [],
+        add_comparison: Callable[[api_pb2.GroupView, int], None] = lambda view, revision: None,
     ) -> None:
         """``add_local_groups`` completes a status without a majority with the groups that run on this node."""
         self._add_local_groups = add_local_groups
-        self._list_uncompared = list_uncompared
+        self._add_comparison = add_comparison
         self._machine = machine
         self._source = source
         self._streams = streams
@@ -169,7 +169,7 @@ class StatusService:
     def _fill_status(self, status: api_pb2.StatusResponse, group: str) -> Iterator[None]:
         yield from self._source(status, group)
         for view in status.groups:
-            view.uncompared.extend(self._list_uncompared(view, status.resource_version))
+            self._add_comparison(view, status.resource_version)
             yield
 
     def notify_change(self) -> None:

@@ -82,15 +82,20 @@ class FactReporter:
                 try:
                     await self.report()
                 except WorkerFailed as e:
-                    self._reports, self._inputs = {}, None
-                    cause = msg("comparison.stopped", "the comparison of nodes has stopped: {cause}", cause=str(e))
-                    await anyio.sleep(self._checks.fail(_CHECK, cause))
+                    await anyio.sleep(self._fail(str(e)))
                 except HasysError as e:
                     log.debug("cannot report facts: %s", e)
-                except Exception:  # A file of any content must not crash the agent.
+                except Exception as e:  # A file of any content must not crash the agent.
                     log.exception("cannot collect the facts for the comparison of nodes")
-                    self._reports, self._inputs = {}, None
-                    await anyio.sleep(REFRESH_SECONDS)
+                    # The text of the error could quote a secret file, and every viewer sees the event.
+                    await anyio.sleep(max(self._fail(type(e).__name__), REFRESH_SECONDS))
+
+    def _fail(self, cause: str) -> float:
+        """Stop confirming the last facts, record the cause, and return the pause before the next attempt."""
+        self._reports, self._inputs = {}, None
+        return self._checks.fail(
+            _CHECK, msg("comparison.stopped", "the comparison of nodes has stopped: {cause}", cause=cause)
+        )
 
     async def report(self) -> None:
         """Collect the facts if anything has changed, and send what the leader lacks. Raise ``HasysError``."""

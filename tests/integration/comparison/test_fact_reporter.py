@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.model.cluster_level import APPLICATIONS
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.monitoring import fact_reporter
 from hasys.reconciler.monitoring.fact_reporter import FactReporter
 from hasys.reconciler.monitoring.incomplete_checks import IncompleteChecks
 from hasys.util.worker import Worker
@@ -100,6 +102,17 @@ async def test_text_beyond_the_limit_is_reported_until_it_is_gone(tmp_path: Path
         ("CheckIncomplete", english("comparison.truncated", limit=1, names="/etc/systemd/system/app.service")),
         ("ProblemResolved", "CheckIncomplete"),
     ]
+
+
+async def test_collection_that_fails_with_an_error_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    leader = Leader()
+    reporter = make_reporter(tmp_path, leader, group(), UNIT)
+    monkeypatch.setattr(reporter, "_cache", Mock(stale=False, level=APPLICATIONS))
+    monkeypatch.setattr(reporter, "report", AsyncMock(side_effect=ValueError("a line of a secret file")))
+    monkeypatch.setattr(fact_reporter, "anyio", Mock(sleep=AsyncMock(side_effect=[None, EOFError])))
+    with pytest.raises(EOFError):
+        await reporter.run()
+    assert leader.events == [("CheckIncomplete", english("comparison.stopped", cause="ValueError"))]
 
 
 async def test_keys_of_other_nodes_are_examined_but_not_claimed(tmp_path: Path) -> None:

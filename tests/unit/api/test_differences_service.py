@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,13 +14,19 @@ from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.call_context import CallContext, committed_version_or_raise
 from hasys.api.server.difference_updates import MAX_DIFFERENCE_BYTES
-from hasys.api.server.differences_service import JOB_ALERT_DELAY_SECONDS, REPORT_LIFETIME_SECONDS, DifferencesService
+from hasys.api.server.differences_service import (
+    JOB_ALERT_DELAY_SECONDS,
+    OVERDUE_SECONDS,
+    REPORT_LIFETIME_SECONDS,
+    DifferencesService,
+)
 from hasys.api.server.shared_config_differences import SETTLE_SECONDS
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+from tests.support.messages import has_message
 from tests.support.store.builders import CommandLog, group
 
 pytestmark = pytest.mark.anyio
@@ -36,6 +43,7 @@ class Leader:
     """The service on a state machine in which n1 runs the group ``web``."""
 
     name = "n1"
+    since, has_manual_standby = 0.0, False
 
     def __init__(self, directory: Path, *, level: int = ROUTINE_OPERATIONS, farm: bool = False) -> None:
         self.log, self.now, self._secret = CommandLog(), 0.0, directory / "lease.secret"
@@ -48,7 +56,7 @@ class Leader:
 
     def elect_new_leader(self) -> None:
         writer: Any = self
-        self.service = DifferencesService(self.log.machine, writer, self._secret, lambda: self.now)
+        self.service = DifferencesService(self.log.machine, writer, self._secret, lambda: self.now, self.get_view)
 
     async def write(self, call: CallContext, mutations: Sequence[store_pb2.Mutation], *, part: int = 0) -> int:
         return committed_version_or_raise(self.log.apply(*mutations).SerializeToString())
@@ -70,9 +78,17 @@ class Leader:
     async def rows(self) -> list[tuple[str, str, str]]:
         return [(d.key, d.node, "Accepted" if d.accepted else d.severity) for d in (await self.get()).differences]
 
-    def uncompared(self, revision: int | None = None) -> list[str]:
+    def status(self, revision: int | None = None) -> api.GroupView:
         view = api.GroupView(name="web", redundant=True, nodes={"n1": "Active", "n2": "Standby"})
-        return self.service.list_uncompared(view, self.log.machine.revision if revision is None else revision)
+        self.service.complete_status(view, self.log.machine.revision if revision is None else revision)
+        return view
+
+    def uncompared(self, revision: int | None = None) -> list[str]:
+        return list(self.status(revision).uncompared)
+
+    def get_view(self) -> Any:
+        web = Mock(find_candidate=lambda node: Mock(takeover=node == "n1" or not self.has_manual_standby))
+        return Mock(now=self.now, leader_since=self.since, groups={"web": web})
 
     def add_program(self) -> None:
         self.log.must_put(pb.Object(systemd_unit={"metadata": {"name": "app", "group": "web"}}))
@@ -282,3 +298,67 @@ async def test_missing_job_does_not_delay_the_alert_for_a_file(leader: Leader) -
     await leader.report("n2", {**NO_JOB, KEY: file("b")})
     await leader.report("n2", {**NO_JOB, KEY: file("a")})
     assert leader.events() == ["StandbyDiffers"]
+
+
+async def match(leader: Leader, *nodes: str) -> None:
+    for node in nodes:
+        await leader.report(node, {KEY: file("a")})
+
+
+@pytest.mark.parametrize(("silent", "other"), [("n1", "n2"), ("n2", "n1")])
+async def test_silent_node_makes_the_comparison_pending_and_later_ends_the_redundancy(
+    leader: Leader, silent: str, other: str
+) -> None:
+    await match(leader, "n1", "n2")
+    leader.now = OVERDUE_SECONDS - 1
+    await match(leader, other)
+    view = leader.status()
+    assert (view.redundant, view.uncompared, (await leader.get()).unreported) == (True, ["n2"], [silent])
+    leader.now += 2
+    view = leader.status()
+    assert (view.redundant, view.only_differences, view.uncompared) == (False, True, [])
+    assert has_message(view.alone, "api.comparison_overdue", names=silent)
+    await match(leader, silent)
+    view = leader.status()
+    assert (view.redundant, view.uncompared) == (True, [])
+    leader.now += REPORT_LIFETIME_SECONDS + 1
+    await match(leader, other)
+    assert leader.status().redundant
+
+
+async def test_node_that_returns_with_the_same_facts_is_compared_again(leader: Leader) -> None:
+    await match(leader, "n1", "n2")
+    for node in ("n1", "n2"):
+        leader.now += REPORT_LIFETIME_SECONDS - 1
+        await match(leader, node)
+    assert leader.uncompared() == []
+
+
+async def test_standby_that_never_finishes_the_keys_of_the_active_is_not_called_equal(leader: Leader) -> None:
+    for now in (0, OVERDUE_SECONDS + 1):
+        leader.now = now
+        await match(leader, "n1")
+        await leader.report("n2", {})
+        assert (await leader.get()).unreported == ["n2"]
+    assert not leader.status().redundant
+
+
+async def test_leader_does_not_count_the_time_in_which_another_member_got_the_reports(leader: Leader) -> None:
+    leader.add_program()
+    await match(leader, "n1", "n2")
+    leader.now = leader.since = 2 * OVERDUE_SECONDS
+    assert leader.status().redundant
+    leader.now += OVERDUE_SECONDS + 1
+    assert not leader.status().redundant
+
+
+@pytest.mark.parametrize(("farm", "manual"), [(True, False), (False, True)])
+async def test_node_whose_differences_would_not_count_may_stay_uncompared(
+    tmp_path: Path, farm: bool, manual: bool
+) -> None:
+    leader = Leader(tmp_path, farm=farm)
+    leader.has_manual_standby = manual
+    for now in (0, OVERDUE_SECONDS + 1):
+        leader.now = now
+        await match(leader, "n1")
+    assert leader.status().redundant
