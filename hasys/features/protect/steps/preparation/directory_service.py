@@ -98,10 +98,14 @@ class LookupPlan:
         """``useradd`` needs these groups before the directory answers."""
         return {account.primary_group for account in self.blueprint.accounts if account.is_local}
 
+    @property
+    def file(self) -> Path:
+        """The file that :meth:`connect` edits."""
+        return Path(os.path.realpath(NSSWITCH_FILE))
+
     def connect(self) -> None:
         """Call this after the packages and files are in place."""
-        file = Path(os.path.realpath(NSSWITCH_FILE))
-        wanted = self.blueprint.user_lookup
+        file, wanted = self.file, self.blueprint.user_lookup
         databases = [name for name in user_lookup.DATABASES if user_lookup.format_source(name, "ldap") in wanted]
         systemctl("enable", "--", UNIT)
         systemctl("restart", "--", UNIT)

@@ -18,6 +18,7 @@ from hasys.util import commands, systemd
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file, replace_symlink
 
 _ZONES = Path("/usr/share/zoneinfo")
+_ZONE_LINK, _ZONE_NAME = Path("/etc/localtime"), Path("/etc/timezone")
 _LOCALE_LIST = Path("/etc/locale.gen")
 _CHARMAPS = Path("/usr/share/i18n/charmaps")
 
@@ -28,6 +29,8 @@ class SettingsPlan:
 
     actions: dict[str, Callable[[], None]] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
+    edited: list[str] = field(default_factory=list)
+    """The files that the actions rewrite, of which the quarantine gets a copy."""
 
 
 def is_setting(key: str) -> bool:
@@ -51,9 +54,11 @@ def plan_settings(
             plan.actions[msg("preparation.locale", "generate the locale {name}", name=name)] = partial(
                 _add_locale, name
             )
+            plan.edited.append(str(_LOCALE_LIST))
         elif key == "system:timezone" and is_idle and (_ZONES / value).is_file():
             step = msg("preparation.timezone", "set the time zone to {name}", name=value)
             plan.actions[step] = partial(_set_timezone, value)
+            plan.edited += map(str, (_ZONE_LINK, _ZONE_NAME))
         elif kind == "limit" and value.isdecimal() and name != "vm.nr_hugepages":  # That one takes memory away.
             step = msg("preparation.limit", "raise the kernel parameter {name} to {value}", name=name, value=value)
             plan.actions[step] = partial(_raise_limit, name, value)
@@ -105,9 +110,9 @@ def _add_locale(locale: str) -> None:
 
 
 def _set_timezone(name: str) -> None:
-    replace_symlink(Path("/etc/localtime"), _ZONES / name)
-    if (file := Path("/etc/timezone")).exists():
-        replace_file(file, f"{name}\n".encode(), PUBLIC_MODE)
+    replace_symlink(_ZONE_LINK, _ZONES / name)
+    if _ZONE_NAME.exists():
+        replace_file(_ZONE_NAME, f"{name}\n".encode(), PUBLIC_MODE)
     for unit in ("cron.service", "crond.service"):  # cron reads the time zone only when it starts.
         systemd.control("try-restart", unit, check=False)
 

@@ -98,6 +98,7 @@ class Gap:
         )
         if self.lookup.connects:
             plan.actions[self.lookup.describe()] = self.lookup.connect
+            plan.edited.append(str(self.lookup.file))
         return plan
 
     @cached_property
@@ -285,6 +286,8 @@ class Preparation:
             raise _outdated()
         if uses_apt():
             await self._fetch_archives(gap.packages, offered_archives)
+        # This comes before the packages, whose scripts can edit the same files.
+        self._quarantine(list(filter(os.path.lexists, dict.fromkeys(gap.settings.edited))))
         new_users = (*gap.unfinished.new_users, *(item.name for item in gap.accounts.created if item.kind == USER))
         new_packages = tuple(gap.new_packages)
         self._journal.save(replace(gap.unfinished, new_users=new_users, new_packages=new_packages, is_begun=True))
