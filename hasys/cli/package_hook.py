@@ -7,9 +7,7 @@ apt itself ends it. :mod:`hasys.node.installation.package_hook_files` configures
 from __future__ import annotations
 
 import argparse
-import fcntl
 import os
-import struct
 import sys
 from pathlib import Path
 
@@ -21,20 +19,9 @@ from hasys.node.installation.package_hook_files import hook_command
 from hasys.reconciler.host.package_upgrades import PackageUpgrade
 from hasys.reconciler.upgrades.hook import VersionHook
 from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
+from hasys.util.package_holds import find_frontend
 
-_FLOCK_STRUCT = "hhqqi"
 _ACTION_VARIABLE = "DPKG_HOOK_ACTION"
-
-
-def find_frontend() -> list[int]:
-    """Return the PID of the program, such as apt, that holds the lock of dpkg's front ends, or no PID."""
-    try:
-        with Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"), "lock-frontend").open("rb") as file:
-            reply = fcntl.fcntl(file, fcntl.F_GETLK, struct.pack(_FLOCK_STRUCT, fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
-    except OSError:
-        return []
-    lock_type, *_, pid = struct.unpack(_FLOCK_STRUCT, reply)
-    return [pid] if lock_type != fcntl.F_UNLCK and pid > 0 else []
 
 
 def _print(message: str) -> None:

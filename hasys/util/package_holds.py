@@ -6,7 +6,9 @@ is named after its process and counts only while that process lives, so a hold e
 
 from __future__ import annotations
 
+import fcntl
 import os
+import struct
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -14,6 +16,19 @@ from pathlib import Path
 
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.util.role_lock import ProcessIdentity
+
+_FLOCK_STRUCT = "hhqqi"
+
+
+def find_frontend() -> list[int]:
+    """Return the PID of the program, such as apt, that holds the lock of dpkg's front ends, or no PID."""
+    try:
+        with Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"), "lock-frontend").open("rb") as file:
+            reply = fcntl.fcntl(file, fcntl.F_GETLK, struct.pack(_FLOCK_STRUCT, fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
+    except OSError:
+        return []
+    lock_type, *_, pid = struct.unpack(_FLOCK_STRUCT, reply)
+    return [pid] if lock_type != fcntl.F_UNLCK and pid > 0 else []
 
 
 class PackageHolds:

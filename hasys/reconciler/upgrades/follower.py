@@ -54,8 +54,10 @@ class PackageFollower:
 
     async def _check(self, name: str, *, checks_versions: bool) -> None:
         group = self._cache.groups.get(name, pb.Group())
-        is_compared = checks_versions or group.status.comparison.differences
-        if not is_compared or self._cache.stale or is_in_maintenance(self._cache, name, self._node):
+        if is_in_maintenance(self._cache, name, self._node):
+            return
+        await self._gate.resume(name)
+        if self._cache.stale or not (checks_versions or group.status.comparison.differences):
             return
         if group.status.assignment.node == self._node:
             # The missing migration may be the reason why the group is Degraded.

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 import anyio
@@ -11,7 +12,7 @@ from anyio import to_thread
 
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.upgrades import requests
@@ -20,7 +21,7 @@ from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, PermanentError, State
 from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
-from hasys.util.package_holds import PackageHolds
+from hasys.util.package_holds import PackageHolds, find_frontend
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -28,6 +29,8 @@ log = logging.getLogger(__name__)
 MEASURE_TIMEOUT_SECONDS = 30.0
 PROGRESS_SECONDS = 3.0
 REPAIR_POLL_SECONDS = 2.0
+RESTART_SECONDS = 10.0
+"""How often a unit that fails is restarted while its migration waits. It may have failed for another reason."""
 REFUSAL_SECONDS = 5.0
 """How long a refusal answers for the group's other units, which start at the same moment."""
 
@@ -40,6 +43,9 @@ class _Start:
     lock: anyio.Lock = field(default_factory=anyio.Lock)
     is_pending: bool = False
     """Whether scripts must run once the units are launched."""
+    is_waiting: bool = False
+    """Whether those scripts are due, and wait only for a package manager."""
+    has_reported_wait: bool = False
     has_failed: bool = False
     """Whether a script has failed. Only another start repeats it."""
     refusal: str = ""
@@ -113,6 +119,7 @@ class PackageGate:
         if (scope := self.find_scope(group)) is None:
             return
         start = self._get_start(group, driver.context.instance.epoch)
+        start.is_waiting = False  # The scripts may need this unit too.
         if (gap := await self.measure(scope)) is None or not (gap.too_old or gap.ahead):
             start.refusal = ""
             return
@@ -127,7 +134,8 @@ class PackageGate:
             # If the new version has failed elsewhere, this node has the only one that is known to work.
             may_install = not scope.group.status.failures.keys() - {self._config.name}
             message = msg("upgrades.admitting", "bringing the packages and the data to the same version")
-            problem = (await self._wait(driver, Request(requests.ADMIT, scope.name, may_install), message)).problem
+            async with _showing_progress(driver, message):
+                problem = (await self.request(Request(requests.ADMIT, scope.name, may_install))).problem
             # Only a package that is too old keeps the service down. A record that cannot be written does not.
             start.refusal = problem if problem and (await self.measure(scope) or gap).too_old else ""
             if problem and not start.refusal:
@@ -144,17 +152,35 @@ class PackageGate:
         # A script may need every unit of the group. But a unit may also need the script, or it would not have failed.
         if not has_failed and len(scope.list_started_units(self._records)) < len(scope.units):
             return None
-        async with start.lock:
-            if not start.is_pending:
-                return ""
-            if self._holds.age() is not None:  # Clients must not wait for apt. check_running() follows up.
-                start.is_pending = False
+        if has_failed:  # Clients of a unit that runs must not wait for apt.
+            await self._wait_for_package_manager(driver, RESTART_SECONDS)
+        message = msg("upgrades.migrating", "running the postponed package scripts on the data")
+        async with _showing_progress(driver, message), start.lock:
+            problem = await self._migrate(group, start) if start.is_pending else ""
+        if start.is_waiting:
+            if not has_failed:
                 return None
-            message = msg("upgrades.migrating", "running the postponed package scripts on the data")
-            return self._conclude(group, start, await self._wait(driver, Request(requests.MIGRATE, group), message))
+            driver.set_state(State.STARTING, problem)
+            if not start.has_reported_wait:
+                start.has_reported_wait = True
+                self.report("PackageUpdateFailed", group, problem)
+        return problem
+
+    async def resume(self, group: str) -> None:
+        """Run the scripts that wait for a package manager, if it has finished. This needs no majority."""
+        if (start := self._starts.get(group)) and start.is_waiting:
+            async with start.lock:
+                if start.is_waiting:
+                    await self._migrate(group, start)
+
+    async def _migrate(self, group: str, start: _Start) -> str:
+        """Run the scripts, or leave them pending. Return their problem or what they wait for, or ""."""
+        if self.find_package_manager():
+            return self._conclude(group, start, Outcome(is_postponed=True))
+        return self._conclude(group, start, await self.request(Request(requests.MIGRATE, group)))
 
     async def check_running(self, scope: Scope) -> None:
-        """Run the scripts that the start has left, because apt was running or the agent was restarted."""
+        """Run the scripts that the start has left, because the agent was restarted."""
         start = self._get_start(scope.name, scope.group.status.assignment.epoch)
         async with start.lock:
             if self._holds.age() is not None or (gap := await self.measure(scope)) is None:
@@ -163,8 +189,7 @@ class PackageGate:
                 if not gap.ahead:  # An administrator has finished or undone the upgrade.
                     self._conclude(scope.name, start, Outcome())
             elif any(gap.installed[name].is_complete for name in gap.ahead):
-                start.is_pending = False
-                self._conclude(scope.name, start, await self.request(Request(requests.MIGRATE, scope.name)))
+                await self._migrate(scope.name, start)
             elif scope.group.status.phase == "Running" and gap.unproven not in ({}, start.confirmed):
                 start.confirmed = gap.unproven
                 await self.request(Request(requests.CONFIRM, scope.name, versions=gap.unproven))
@@ -190,25 +215,48 @@ class PackageGate:
         return self._starts[group]
 
     def _conclude(self, group: str, start: _Start, outcome: Outcome) -> str:
-        start.is_pending, start.has_failed = False, bool(outcome.problem)
+        start.is_pending = start.is_waiting = outcome.is_postponed
+        start.has_failed = bool(outcome.problem)
         if outcome.problem:
             self.report("PackageUpdateFailed", group, outcome.problem)
+        problem = self._describe_wait() if outcome.is_postponed else outcome.problem
         for on_problem in start.watchers.values():
-            on_problem(outcome.problem)
-        return outcome.problem
+            on_problem(problem)
+        return problem
 
-    async def _wait(self, driver: Driver, request: Request, message: str) -> Outcome:
-        """Run the job, and keep the start from timing out meanwhile."""
+    def find_package_manager(self) -> list[int]:
+        """Return the PIDs of a running package manager. apt has its lock long before it calls the hook."""
+        return find_frontend() or (self._holds.pids() if self._holds.age() is not None else [])
 
-        async def show_progress() -> None:
-            while True:
+    def _describe_wait(self) -> str:
+        message = msg(
+            "upgrades.waiting",
+            "the packages and the data cannot be brought to the same version until the package manager on {node} has "
+            "finished",
+            node=self._config.name,
+        )
+        return concat(message, *(f" (PID {pid})" for pid in self.find_package_manager()[:1]))
+
+    async def _wait_for_package_manager(self, driver: Driver, seconds: float) -> None:
+        with anyio.move_on_after(seconds):
+            while self.find_package_manager():
+                driver.set_state(State.STARTING, message := self._describe_wait())
                 driver.report_progress(message)
-                await anyio.sleep(PROGRESS_SECONDS)
+                await anyio.sleep(REPAIR_POLL_SECONDS)
 
-        driver.set_state(State.STARTING, message)
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(show_progress)
-            outcome = await self.request(request)
-            tasks.cancel_scope.cancel()
-        driver.set_state(State.STARTING)
-        return outcome
+
+@asynccontextmanager
+async def _showing_progress(driver: Driver, message: str) -> AsyncIterator[None]:
+    """Keep the start from timing out."""
+
+    async def show_progress() -> None:
+        while True:
+            driver.report_progress(message)
+            await anyio.sleep(PROGRESS_SECONDS)
+
+    driver.set_state(State.STARTING, message)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(show_progress)
+        yield
+        tasks.cancel_scope.cancel()
+    driver.set_state(State.STARTING)

@@ -46,6 +46,7 @@ class Job:
         self._uid = group.metadata.uid or request.group
         self._records = RuntimeRecords(config.run_dir / "resources")
         self.changes: list[str] = []
+        self.is_postponed = False
 
     def run(self) -> None:
         request = self._request
@@ -120,8 +121,9 @@ class Job:
         scope = tracker.scope
         wait_until(partial(self._have_units_settled, scope), _START_TIMEOUT_SECONDS, 0.5)
         with self._acting_as_dpkg() as is_locked:
-            if not is_locked:
-                return  # apt may wait for an answer for hours. The agent sends the request again.
+            if not is_locked:  # apt may wait for an answer for hours. The agent sends the request again.
+                self.is_postponed = True
+                return
             if not (units := scope.list_started_units(self._records)):
                 return  # The group has left this node.
             installed = _read_packages(scope)
@@ -355,7 +357,7 @@ def main() -> int:
         problem = requests.describe_failure(error)
     except HasysError as error:
         problem = error.args[0]
-    outcome = dataclass_json.encode(Outcome(tuple(job.changes), problem))
+    outcome = dataclass_json.encode(Outcome(tuple(job.changes), problem, job.is_postponed))
     replace_file(args.request.with_suffix(".outcome"), outcome, durable=False)
     return 0
 

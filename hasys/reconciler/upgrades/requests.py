@@ -46,6 +46,8 @@ class Request:
 class Outcome:
     changes: tuple[str, ...] = ()
     problem: str = ""
+    is_postponed: bool = False
+    """Whether the scripts have yet to run, because a package manager has the lock."""
 
 
 def refusal_file(config: NodeConfig, group: str) -> Path:

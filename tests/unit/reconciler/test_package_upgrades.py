@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -26,10 +29,27 @@ from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 
 OLD, NEW = DataVersion("1.0-1", "1.0-1", digest="a"), DataVersion("2.0-1", "2.0-1", minimum="2.0-1")
+
+
+@pytest.fixture(autouse=True)
+def dpkg_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DPKG_ADMINDIR", str(tmp_path))
+
+
+@contextmanager
+def locking_dpkg(directory: Path) -> Iterator[int]:
+    """Hold the lock as apt does while it downloads, before any hook has run. Yield the PID of the holder."""
+    code = "import fcntl, sys; fcntl.lockf(file := open(sys.argv[1], 'w'), fcntl.LOCK_EX); print(); sys.stdin.read()"
+    argv = [sys.executable, "-uSc", code, str(directory / "lock-frontend")]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout
+        process.stdout.readline()
+        yield process.pid
 
 
 class Gate(PackageGate):
@@ -41,6 +61,7 @@ class Gate(PackageGate):
         self.requests: list[Request] = []
         self.events: list[str] = []
         self.problem = ""
+        self.loses_lock = False
         self.group = pb.Group(metadata=pb.Metadata(name="app"))
         self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
         self.group.status.assignment.node, self.group.status.phase = active, "Running"
@@ -69,6 +90,8 @@ class Gate(PackageGate):
     async def _run(self, config: object, request: Request) -> Outcome:
         self.requests.append(request)
         await anyio.sleep(60)
+        if request.action == MIGRATE and self.loses_lock:
+            return Outcome(is_postponed=True)
         if request.action == MIGRATE and not self.problem:
             self.data = self.data.finish(self.installed)
         return Outcome(problem=self.problem)
@@ -287,3 +310,38 @@ def test_only_packages_that_can_migrate_this_data_belong_to_a_group(
 def test_hold_or_pin_does_not_end_an_accepted_difference() -> None:
     before, after = ({"version": "1.0-1"} | extra for extra in ({}, {"hold": "yes", "pins": "version 1.* 1001"}))
     assert fact_fingerprint(pb.Fact(attributes=before)) == fact_fingerprint(pb.Fact(attributes=after))
+
+
+async def test_unit_that_needs_its_migration_waits_for_apt_without_using_up_its_restarts(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "2.0-1", OLD)
+    db = await gate.launch("db")
+    with locking_dpkg(tmp_path) as pid:
+        for _ in range(10):  # Only None counts as a failure of the unit.
+            assert await gate.finish(db, has_failed=True)
+        assert f"PID {pid}" in db.condition.message
+        assert (gate.actions, gate.events) == ([ADMIT], ["PackageUpdateFailed"])
+    assert (await gate.finish(db, has_failed=True), gate.actions) == ("", [ADMIT, MIGRATE])
+
+
+@pytest.mark.parametrize("is_stale", [False, True])
+async def test_units_serve_and_say_what_they_wait_for_until_apt_has_finished(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_stale: bool
+) -> None:
+    gate, problems = Gate(tmp_path, "2.0-1", OLD), list[str]()
+    monkeypatch.setattr(gate.cache, "stale", is_stale)
+    await gate.launch("db")
+    gate.watch(web := await gate.launch("web"), problems.append)
+    with locking_dpkg(tmp_path):
+        assert await gate.finish(web, has_failed=False) is None
+        await gate.follow(2 * VERSION_CHECK_SECONDS)
+        assert (gate.actions, has_message(problems[-1], "upgrades.waiting")) == ([ADMIT], True)
+    await gate.follow(CHECK_SECONDS + 61)
+    assert (gate.actions, problems[-1], gate.events) == ([ADMIT, MIGRATE], "", [])
+
+
+async def test_migration_stays_pending_if_apt_gets_the_lock_before_the_job(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "2.0-1", OLD)
+    db, gate.loses_lock = await gate.launch("db"), True
+    assert await gate.finish(db, has_failed=True)
+    gate.loses_lock = False
+    assert (await gate.finish(db, has_failed=True), gate.data.configured) == ("", "2.0-1")

@@ -146,6 +146,7 @@ def test_start_does_not_wait_for_the_lock_of_apt(site: Site, nodes: tuple[Node, 
     with (n2.root / "var/lib/dpkg/lock-frontend").open("a") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)
         assert (take_over(n1, n2), site.migrations) == ("", [])
+        assert n2.request(MIGRATE).is_postponed
     assert (n2.request(MIGRATE).problem, site.migrations) == ("", ["1.0-1"])
 
 
