@@ -27,14 +27,16 @@ class VersionHook:
         records = RuntimeRecords(config.run_dir / "resources")
         self._started = {scope.name: scope.list_started_units(records) for scope in self._scopes}
         self._installed = packages.read_installed() if self._scopes else {}
-        self._packages = {scope.name: packages.find_packages(scope, self._installed) for scope in self._scopes}
+        self._packages = {
+            scope.name: Tracker(config.data_dir, scope).select_packages(self._installed) for scope in self._scopes
+        }
 
     def observe(self, *, begins_run: bool) -> None:
         """Record the present versions. At the beginning of a run, this precedes every script that could migrate."""
         for scope in self._scopes:
             with self._tracking(scope) as tracker:
-                installed = {name: self._installed[name] for name in self._packages[scope.name]}
-                tracker.observe(installed, has_data=bool(self._started[scope.name]), begins_run=begins_run)
+                has_data = bool(self._started[scope.name])
+                tracker.observe(self._packages[scope.name], has_data=has_data, begins_run=begins_run)
 
     def finish(self, name: str) -> None:
         """Record that the script of a package has succeeded. dpkg may go on for minutes before it ends its run."""

@@ -114,7 +114,7 @@ class Job:
             if self._request.may_install:  # Otherwise the group has failed elsewhere, perhaps for that very downgrade.
                 self._revert(tracker)
         finally:
-            tracker.observe(_read_packages(tracker.scope), has_data=True)
+            tracker.observe(self._read_packages(tracker.scope), has_data=True)
 
     def _migrate(self, tracker: Tracker) -> None:
         """Run the scripts that were postponed while this node was a Standby."""
@@ -126,7 +126,7 @@ class Job:
                 return
             if not (units := scope.list_started_units(self._records)):
                 return  # The group has left this node.
-            installed = _read_packages(scope)
+            installed = self._read_packages(scope)
             tracker.observe(installed, has_data=True)
             gap, wrappers = tracker.measure(), Wrappers(self._config.run_dir)
             if packages.uses_dpkg() and wrappers.close():
@@ -264,9 +264,12 @@ class Job:
                 )
             )
 
+    def _read_packages(self, scope: Scope) -> dict[str, Installed]:
+        return Tracker(self._config.data_dir, scope).select_packages(packages.read_installed())
+
     def _list_packages_in_use(self) -> set[str]:
         running = (scope for scope in self._scopes.values() if scope.list_started_units(self._records))
-        return {name for scope in running for name in _read_packages(scope)}
+        return {name for scope in running for name in self._read_packages(scope)}
 
     def _restrict(self, restrictions: Mapping[str, Restriction]) -> None:
         """Copy the holds and pins of the Active. Those that an administrator has set here are never changed."""
@@ -316,11 +319,6 @@ def _check_restricted(name: str, has_succeeded: bool) -> None:
                 command=requests.LOG_COMMAND,
             )
         )
-
-
-def _read_packages(scope: Scope) -> dict[str, Installed]:
-    installed = packages.read_installed()
-    return {name: installed[name] for name in packages.find_packages(scope, installed)}
 
 
 def _find_missing(versions: Mapping[str, str]) -> dict[str, str]:

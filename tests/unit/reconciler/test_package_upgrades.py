@@ -33,6 +33,7 @@ from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 
+OWNERS = {"apache2", "php8.2-fpm", "mariadb-server"}
 OLD, NEW = DataVersion("1.0-1", "1.0-1", digest="a"), DataVersion("2.0-1", "2.0-1", minimum="2.0-1")
 
 
@@ -291,20 +292,49 @@ async def test_active_records_once_that_a_new_version_runs(tmp_path: Path, phase
     assert gate.actions == actions
 
 
-def test_only_packages_that_can_migrate_this_data_belong_to_a_group(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    owners = {"apache2", "php8.2-fpm", "mariadb-server"}
-    monkeypatch.setattr(packages, "_find_owners", lambda paths: owners)
+@pytest.fixture
+def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Replace the name service, and let each test describe the databases of dbconfig-common in ``tmp_path``."""
+    (getent := tmp_path / "getent").write_text(
+        """#!/bin/sh
+        case $3 in
+          alias.example.org) echo "192.0.2.1 STREAM $3" ;;
+          cname.example.org) echo "192.0.2.7 STREAM Group.example.org" ;;
+          myself.example.org) echo "127.0.1.1 STREAM $3" ;;
+          db.example.org) echo "192.0.2.9 STREAM $3" ;;
+          *) exit 2 ;;
+        esac"""
+    )
+    getent.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(packages, "_find_owners", lambda paths: OWNERS)
     monkeypatch.setattr(packages, "DBCONFIG_SETTINGS", tmp_path)
-    for name, server in (("local", "localhost"), ("moving", "192.0.2.1"), ("remote", "db.example.org")):
-        (tmp_path / f"{name}.conf").write_text(f"dbc_install='true'\ndbc_dbtype='mysql'\ndbc_dbserver='{server}'\n")
+
+
+@pytest.mark.usefixtures("hosts")
+@pytest.mark.parametrize(
+    ("server", "known", "is_covered"),
+    [
+        ("localhost", (), True),
+        ("192.0.2.1", (), True),
+        ("alias.example.org", (), True),
+        ("cname.example.org", (), True),
+        ("myself.example.org", (), True),
+        ("unanswered.example.org", (), True),
+        ("192.0.2.9", (), False),
+        ("db.example.org", (), False),
+        ("db.example.org", ("app",), True),
+    ],
+)
+def test_only_packages_that_can_migrate_this_data_belong_to_a_group(
+    tmp_path: Path, server: str, known: tuple[str, ...], is_covered: bool
+) -> None:
+    (tmp_path / "app.conf").write_text(f"dbc_install='true'\ndbc_dbtype='mysql'\ndbc_dbserver='{server}'\n")
     installed = {
-        name: Installed("1", "1", source=name.partition("-")[0])
-        for name in (*owners, "mariadb-client", "local", "moving", "remote")
+        name: Installed("1", "1", source=name.partition("-")[0]) for name in (*OWNERS, "mariadb-client", "app")
     }
-    scope = Scope(pb.Group(), {"db": "mariadb.service"}, ("/var/lib/mysql",), (), ("192.0.2.1",))
-    assert packages.find_packages(scope, installed) == ["mariadb-server", "local", "moving"]
+    scope = Scope(pb.Group(), {"db": "mariadb.service"}, ("/var/lib/mysql",), (), ("192.0.2.1", "group.example.org"))
+    assert packages.find_packages(scope, installed, known) == ["mariadb-server", *["app"] * is_covered]
 
 
 def test_hold_or_pin_does_not_end_an_accepted_difference() -> None:

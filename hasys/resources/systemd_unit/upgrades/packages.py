@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import hashlib
+import ipaddress
 import re
 import socket
+import time
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from hasys.resources.systemd_unit.upgrades.scope import Scope
@@ -17,6 +20,8 @@ from hasys.util.install_hints import APT, detect_package_manager
 DPKG_DIR = Path("/var/lib/dpkg")
 DBCONFIG_SETTINGS, DBCONFIG_SHARE = Path("/etc/dbconfig-common"), Path("/usr/share/dbconfig-common")
 _TIMEOUT_SECONDS = 20.0
+_LOOKUP_SECONDS = 5.0
+"""The time for all names of one group's database servers."""
 _DPKG_FORMAT = (
     r"${Package}\t${Version}\t${Config-Version}\t${db:Status-Status}\t${db:Status-Want}\t${source:Package}\t"
     r"${Architecture}\n"
@@ -59,11 +64,14 @@ def read_installed(names: Collection[str] | None = None) -> dict[str, Installed]
     return found
 
 
-def find_packages(scope: Scope, installed: Mapping[str, Installed]) -> list[str]:
+def find_packages(scope: Scope, installed: Mapping[str, Installed], known: Collection[str]) -> list[str]:
     """Return the group's packages in the order for their scripts, in which database servers come first.
 
     These are the owners of its units and directories, the other parts of the same sources, and the applications for
     which dbconfig-common maintains a database in the group. Libraries and interpreters do not migrate data.
+
+    This may wait for DNS, so only the hook and the job call it. An application that is ``known`` to the group stays in
+    it, because a record that some runs of dpkg do not update would repeat a migration.
     """
     paths = list(scope.mount_points)
     for unit in scope.units.values():
@@ -73,7 +81,8 @@ def find_packages(scope: Scope, installed: Mapping[str, Installed]) -> list[str]
     owners = (name for name in _find_owners(paths) if name in installed and not _NO_SERVICE.fullmatch(name))
     sources = {installed[name].source for name in owners}
     found = {name for name, package in installed.items() if package.source in sources}
-    found = {name for name in found if not _NO_SERVICE.fullmatch(name)} | (_find_clients(scope) & installed.keys())
+    found = {name for name in found if not _NO_SERVICE.fullmatch(name)}
+    found |= _find_clients(scope, known) & installed.keys()
     servers = tuple(prefix for prefixes in _DATABASE_UNITS.values() for prefix in prefixes)
     return sorted(found, key=lambda name: (not name.startswith(servers), name))
 
@@ -85,18 +94,32 @@ def _find_owners(paths: Collection[str]) -> set[str]:
     return {name.partition(":")[0] for line in lines for name in line.partition(": ")[0].split(", ")}
 
 
-def _find_clients(scope: Scope) -> set[str]:
+def _find_clients(scope: Scope, known: Collection[str]) -> set[str]:
     units = scope.units.values()
     types = {kind for kind, prefixes in _DATABASE_UNITS.items() if any(unit.startswith(prefixes) for unit in units)}
     types.update("pgsql" for _ in scope.databases)
-    clients, servers = set(), (*_LOCAL_HOSTS, socket.gethostname(), *scope.addresses)
+    clients, deadline = set(), time.monotonic() + _LOOKUP_SECONDS
     for file in DBCONFIG_SETTINGS.glob("*.conf"):
+        name = file.stem.partition("_")[0]  # A package with several instances has a file for each.
         settings = dict(_DBCONFIG_SETTING.findall(read_or_empty(file, MAX_TEXT_BYTES).decode(errors="replace")))
         is_in_directory = any(map(Path(settings.get("basepath", "")).is_relative_to, scope.mount_points))
-        is_in_server = settings.get("dbtype") in types and settings.get("dbserver", "") in servers
-        if settings.get("install") == "true" and (is_in_server or is_in_directory):
-            clients.add(file.stem.partition("_")[0])  # A package with several instances has a file for each.
+        if settings.get("install") != "true" or not (is_in_directory or settings.get("dbtype") in types):
+            continue
+        if is_in_directory or name in known or _may_be_in_group(settings.get("dbserver", ""), scope, deadline):
+            clients.add(name)
     return clients
+
+
+def _may_be_in_group(server: str, scope: Scope, deadline: float) -> bool:
+    """A name without an answer counts, because a script that is postponed by mistake damages nothing."""
+    own = {*_LOCAL_HOSTS, socket.gethostname(), *scope.addresses}
+    if server in own or (seconds := deadline - time.monotonic()) <= 0:
+        return True
+    with suppress(ValueError):
+        return (address := ipaddress.ip_address(server)).is_loopback or str(address) in own
+    # The answer has the addresses and the canonical name.
+    words = commands.output_or_empty(("getent", "--", "ahosts", server), timeout=seconds).lower().split()
+    return not words or any(word in own or word.startswith("127.") for word in words)
 
 
 def find_script(name: str, package: Installed) -> Path | None:

@@ -71,6 +71,11 @@ class Tracker:
     def __init__(self, data_dir: Path, scope: Scope) -> None:
         self._data_dir, self.scope = data_dir, scope
 
+    def select_packages(self, installed: Mapping[str, Installed]) -> dict[str, Installed]:
+        """Return the group's packages in the order for their scripts. This may wait for DNS."""
+        known = notes.read(self._data_dir, self.scope.uid).assumed
+        return {name: installed[name] for name in packages.find_packages(self.scope, installed, known)}
+
     def measure(self) -> Gap:
         """This starts no program unless a package has changed on some node since the group was created."""
         data = {**notes.read(self._data_dir, self.scope.uid).assumed, **record.read(self.scope).packages}
