@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from fnmatch import fnmatchcase
 from pathlib import Path
 
-from hasys.comparison.pins import APT_PREFERENCES, SEPARATOR
+from hasys.comparison.machine import Machine
+from hasys.comparison.packages import Package
+from hasys.comparison.pins import APT_PREFERENCES, SEPARATOR, describe_pins
 from hasys.resources.systemd_unit.upgrades import packages
 from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE
+from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util import commands
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.util.install_hints import install_command
@@ -16,6 +20,9 @@ from hasys.util.install_hints import install_command
 LOCK_TIMEOUT_SECONDS = 600
 TAKEOVER_SCRIPT_SECONDS = 60
 """How long clients wait for a script that runs without the data."""
+_QUERY_TIMEOUT_SECONDS = 120.0
+_INSTALLED_PRIORITY, _DEFAULT_PRIORITY = 100, 500
+"""See apt_preferences(5)."""
 _APT = (
     "apt-get", "--yes", "--quiet", "-oAcquire::Retries=0", "-oAcquire::http::Timeout=15",
     "-oAcquire::https::Timeout=15", f"-oDPkg::Lock::Timeout={LOCK_TIMEOUT_SECONDS}", "-oDpkg::Use-Pty=false",
@@ -56,6 +63,32 @@ def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: 
     finally:  # dpkg ends the hold of each package that it installs.
         if lost := [name for name, package in packages.read_installed(held).items() if not package.is_held]:
             _run("apt-mark", "hold", *lost)
+
+
+def list_available(name: str, package: Installed) -> list[str]:
+    """Return the versions in the repositories that neither a hold nor a pin forbids. dnf enforces its locks later."""
+    if package.is_held or not _NAME.fullmatch(name):
+        return []
+    if not packages.uses_dpkg():
+        query = ("dnf", "--quiet", "repoquery", "--queryformat=%{evr}\n", name)
+        return commands.output_or_empty(query, timeout=_QUERY_TIMEOUT_SECONDS).split()
+    policy = commands.output_or_empty(("apt-cache", "policy", name), timeout=_QUERY_TIMEOUT_SECONDS)
+    priorities = {version: int(number) for version, number in re.findall(r"(?m)^ [ *]{3} (\S+) (-?\d+)$", policy)}
+    own = priorities.get(package.version, 0)
+    least = own if own > _DEFAULT_PRIORITY else _INSTALLED_PRIORITY
+    # apt ignores the pin of a version that no repository has, but the administrator wants that version.
+    pins = re.findall(r"version (\S+) (\d+)", read_pins(name, package))
+    patterns = [pattern for pattern, number in pins if int(number) > _DEFAULT_PRIORITY] or ["*"]
+    return [
+        version
+        for version, priority in priorities.items()
+        if priority >= least and any(fnmatchcase(version, pattern) for pattern in patterns)
+    ]
+
+
+def read_pins(name: str, package: Installed) -> str:
+    """Return the pins of a package in the form of the comparison."""
+    return describe_pins(Machine(), Package(name, package.version, package.source))
 
 
 def finish_for_takeover() -> None:

@@ -94,6 +94,7 @@ class Job:
             )
         elif gap.too_old and self._may_install(gap):
             self._install(gap.too_old, overrides_holds=True, is_takeover=True)
+            self._install_other_revisions(tracker.measure())
         if (gap := tracker.measure()).too_old:
             replace_file(refusal, _encode_refusal(gap), durable=False)
             raise Refused(
@@ -115,6 +116,14 @@ class Job:
                 self._revert(tracker)
         finally:
             tracker.observe(self._read_packages(tracker.scope), has_data=True)
+
+    def _install_other_revisions(self, gap: Gap) -> None:
+        """A repository usually drops a revision when it gets the next one."""
+        versions = {
+            name: gap.data[name].choose(installer.list_available(name, gap.installed[name])) for name in gap.too_old
+        }
+        if versions != gap.too_old and all(versions.values()) and not self._find_downgraded(versions):
+            self._install(versions, overrides_holds=False, is_takeover=True)
 
     def _migrate(self, tracker: Tracker) -> None:
         """Run the scripts that were postponed while this node was a Standby."""

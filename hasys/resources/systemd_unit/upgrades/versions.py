@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from functools import cmp_to_key
 
 from hasys.model.package_versions import compare_versions
 
@@ -65,6 +67,15 @@ class DataVersion:
     def finish(self, version: str) -> DataVersion:
         """Return the state after the script of a version has finished on the data."""
         return replace(self, configured=version) if self.awaits(version) else self
+
+    def choose(self, available: Iterable[str]) -> str:
+        """Return the suitable revision that is nearest to ``version``, or "". An earlier one migrates nothing."""
+        revisions = (
+            version for version in available if not compare_versions(version, self.version, upstream_only=True)
+        )
+        suitable = [v for v in sorted(revisions, key=cmp_to_key(compare_versions)) if not self.forbids(v)]
+        earlier = [version for version in suitable if compare_versions(version, self.version) <= 0]
+        return next(iter(earlier[-1:] or [version for version in suitable if version != self.rejected]), "")
 
     def awaits(self, version: str) -> bool:
         """Return whether the script of a version has yet to run on the data."""

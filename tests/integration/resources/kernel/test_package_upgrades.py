@@ -227,3 +227,35 @@ def test_version_that_has_run_is_installed_despite_a_failure_elsewhere(site: Sit
     n1.upgrade()
     assert n1.request(CONFIRM, versions={"ledger": "2.0-1"}).problem == ""
     assert (n2.request(ADMIT, may_install=False).problem, n2.package) == ("", "2.0-1 install ok installed")
+
+
+def offer(site: Site, *versions: str) -> None:
+    """Make these the versions in the repository."""
+    stanzas = []
+    for version in versions:
+        site.publish(version)
+        stanzas.append((site.repository / "Packages").read_text())
+    (site.repository / "Packages").write_text("\n".join(stanzas))
+
+
+def pin(version: str, priority: int) -> str:
+    return f"printf 'Package: ledger\\nPin: version {version}\\nPin-Priority: {priority}\\n' >/etc/apt/preferences"
+
+
+def test_takeover_falls_back_to_the_nearest_revision_that_suits_the_data(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-2")
+    n1.upgrade()
+    offer(site, "2.0-1", "2.0-3", "2.0-4", "3.0-1")
+    n2.sh(pin("2.*", 900))
+    assert (take_over(n1, n2), n2.package, site.migrations) == ("", "2.0-3 install ok installed", ["1.0-1"])
+
+
+def test_hold_or_pin_forbids_another_revision(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    site.publish("2.0-2")
+    for restriction in (pin("1.*", 1001), pin("2.0-1", 1001), pin("2.0-2", -1), "apt-mark hold ledger"):
+        n2.sh(f"rm -f /etc/apt/preferences; {restriction}")
+        assert has_message(take_over(n1, n2), "upgrades.too_old"), restriction
