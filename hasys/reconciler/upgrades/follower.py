@@ -17,6 +17,7 @@ from hasys.reconciler.groups.supervision import is_in_maintenance
 from hasys.reconciler.upgrades import requests
 from hasys.reconciler.upgrades.gate import PackageGate
 from hasys.reconciler.upgrades.requests import Request, Restriction
+from hasys.resources.systemd_unit.upgrades import notes
 from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
 from hasys.util.package_holds import PackageHolds
 from hasys.v1 import objects_pb2 as pb
@@ -35,6 +36,9 @@ class PackageFollower:
     def __init__(self, config: NodeConfig, cache: ObjectCache, gate: PackageGate) -> None:
         self._node, self._cache, self._gate = config.name, cache, gate
         self._holds, self._wrappers = PackageHolds(config.run_dir), Wrappers(config.run_dir)
+        self._data_dir = config.data_dir
+        self._lost_holds: dict[str, str] = {}
+        """For each group whose holds were checked, why they could not be restored."""
         self._lagging: dict[str, Mapping[str, str]] = {}
         self._attempts: dict[tuple[str, str], tuple[Request, float]] = {}
         """For each group and action, the latest request if it may still be needed, and its time."""
@@ -57,6 +61,8 @@ class PackageFollower:
         if is_in_maintenance(self._cache, name, self._node):
             return
         await self._gate.resume(name)
+        if checks_versions or name not in self._lost_holds:
+            await self._restore_holds(name)
         if self._cache.stale or not (checks_versions or group.status.comparison.differences):
             return
         if group.status.assignment.node == self._node:
@@ -68,6 +74,18 @@ class PackageFollower:
             await self._send(Request(requests.RESTRICT, name, restrictions=find_restrictions(group, self._node)))
             if checks_versions:
                 await self._follow(group)
+
+    async def _restore_holds(self, name: str) -> None:
+        """Restore the holds that an installation has ended, if its job has failed to or was interrupted."""
+        if self._gate.is_starting(name) or self._gate.find_package_manager():
+            return
+        problem, uid = "", self._cache.groups.get(name, pb.Group()).metadata.uid or name
+        with suppress(OSError):
+            if notes.read(self._data_dir, uid).lifted_holds:
+                problem = (await self._gate.request(Request(requests.HOLD, name))).problem
+        if problem not in ("", self._lost_holds.get(name)):
+            self._gate.report("PackageUpdateFailed", name, problem)
+        self._lost_holds[name] = problem
 
     async def _follow(self, group: pb.Group) -> None:
         name, node = group.metadata.name, self._cache.nodes.get(self._node, pb.Node())

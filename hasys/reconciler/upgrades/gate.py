@@ -209,6 +209,10 @@ class PackageGate:
         start.refused_until = 0.0
         return True
 
+    def is_starting(self, group: str) -> bool:
+        """Return whether a job may be at work for the start of the group."""
+        return group in self._starts and self._starts[group].lock.locked()
+
     def _get_start(self, group: str, epoch: int) -> _Start:
         if group not in self._starts or self._starts[group].epoch != epoch:
             self._starts[group] = _Start(epoch)

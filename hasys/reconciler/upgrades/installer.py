@@ -43,7 +43,10 @@ def format_command(versions: Mapping[str, str]) -> str:
 
 
 def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool) -> None:
-    """Try to install exactly these versions from this node's repositories. The caller checks the result."""
+    """Try to install exactly these versions from this node's repositories.
+
+    The caller checks the result, and restores the holds, because dpkg ends that of each package that it installs.
+    """
     if not all(_NAME.fullmatch(name) and _VERSION.fullmatch(version) for name, version in versions.items()):
         return
     if not packages.uses_dpkg():
@@ -55,14 +58,9 @@ def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: 
     command += ["--allow-downgrades"] * is_downgrade
     if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
         _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
-    held = [name for name, package in packages.read_installed().items() if package.is_held]
-    try:
-        if not _run(*command, *_select(versions), **extra):
-            _run(*_APT, "update")
-            _run(*command, *_select(versions), **extra)
-    finally:  # dpkg ends the hold of each package that it installs.
-        if lost := [name for name, package in packages.read_installed(held).items() if not package.is_held]:
-            _run("apt-mark", "hold", *lost)
+    if not _run(*command, *_select(versions), **extra):
+        _run(*_APT, "update")
+        _run(*command, *_select(versions), **extra)
 
 
 def list_available(name: str, package: Installed) -> list[str]:

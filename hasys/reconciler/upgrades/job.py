@@ -54,6 +54,17 @@ class Job:
             self._follow(request.versions)
         elif request.action == requests.RESTRICT:
             self._restrict(request.restrictions)
+        elif request.action == requests.HOLD:
+            if lost := self._restore_holds():
+                raise Refused(
+                    msg(
+                        "upgrades.hold_lost",
+                        "an installation has ended the hold of {names}, and hasys cannot restore it; run "
+                        "'apt-mark hold {names}' on {node}",
+                        names=" ".join(lost),
+                        node=self._config.name,
+                    )
+                )
         elif scope := self._scopes.get(request.group):
             tracker = Tracker(self._config.data_dir, scope)
             actions = {
@@ -301,8 +312,16 @@ class Job:
     def _install(
         self, versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool = False
     ) -> None:
-        before = packages.read_installed(versions)
-        installer.install(versions, overrides_holds=overrides_holds, is_takeover=is_takeover, is_downgrade=is_downgrade)
+        before = packages.read_installed()
+        held = [name for name, package in before.items() if package.is_held and overrides_holds]
+        with notes.editing(self._config.data_dir, self._uid) as own:  # The power may fail during the installation.
+            own.lifted_holds = tuple(sorted({*own.lifted_holds, *held}))
+        try:
+            installer.install(
+                versions, overrides_holds=overrides_holds, is_takeover=is_takeover, is_downgrade=is_downgrade
+            )
+        finally:
+            self._restore_holds(*held)
         after = packages.read_installed(versions)
         if changed := {name: new.version for name, new in after.items() if new.is_complete and new != before.get(name)}:
             self.changes.append(msg("upgrades.installed", "installed {packages}", packages=_list(changed)))
@@ -311,6 +330,15 @@ class Job:
                     name: new for name, new in changed.items() if name in before and new != before[name].version
                 }
                 own.followed = {**own.followed, **upgraded}
+
+    def _restore_holds(self, *names: str) -> list[str]:
+        """Return the packages for which that has failed. The agent tries again."""
+        lifted = packages.read_installed({*names, *notes.read(self._config.data_dir, self._uid).lifted_holds})
+        ended = (name for name, package in lifted.items() if not package.is_held)
+        lost = [name for name in ended if not installer.set_hold(name, is_held=True)]
+        with notes.editing(self._config.data_dir, self._uid) as own:
+            own.lifted_holds = tuple(lost)
+        return lost
 
     def _find_downgraded(self, versions: Mapping[str, str]) -> set[str]:
         """Return the packages that an administrator has taken back from these versions."""

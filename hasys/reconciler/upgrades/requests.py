@@ -14,7 +14,7 @@ from hasys.util import async_commands, dataclass_json
 from hasys.util.files import read_or_empty, replace_file
 
 ADMIT, MIGRATE, CONFIRM = "admit", "migrate", "confirm"
-FOLLOW, RESTRICT, REVERT = "follow", "restrict", "revert"
+FOLLOW, RESTRICT, REVERT, HOLD = "follow", "restrict", "revert", "hold"
 LOG_NAME = "hasys-packages"
 LOG_COMMAND = f"journalctl -t {LOG_NAME}"
 JOB_TIMEOUT_SECONDS = 6 * 3600.0

@@ -24,7 +24,7 @@ from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT,
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.kind_registration import PreprovisionedDriver
-from hasys.resources.systemd_unit.upgrades import packages
+from hasys.resources.systemd_unit.upgrades import notes, packages
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
@@ -375,3 +375,16 @@ async def test_migration_stays_pending_if_apt_gets_the_lock_before_the_job(tmp_p
     assert await gate.finish(db, has_failed=True)
     gate.loses_lock = False
     assert (await gate.finish(db, has_failed=True), gate.data.configured) == ("", "2.0-1")
+
+
+@pytest.mark.parametrize("active", ["n1", "n2"])
+async def test_hold_is_restored_after_a_power_loss_even_without_a_majority(tmp_path: Path, active: str) -> None:
+    gate = Gate(tmp_path, "1.0-1", OLD, active)
+    gate.cache.stale, gate.problem = True, "apt-mark has failed"
+    with notes.editing(tmp_path, "app") as own:
+        own.lifted_holds = ("ledger",)
+    await gate.follow(CHECK_SECONDS + 61)
+    assert gate.actions == [requests.HOLD]
+    await gate.follow(3 * VERSION_CHECK_SECONDS)
+    assert gate.actions.count(requests.HOLD) > 2
+    assert gate.events == ["PackageUpdateFailed"] * 2  # Once for each agent.

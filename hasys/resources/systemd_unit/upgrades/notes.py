@@ -29,6 +29,8 @@ class Notes:
     """The version from which an administrator has downgraded each package here. hasys does not install it again."""
     followed: Mapping[str, str] = field(default_factory=dict)
     """The version of each package that hasys has last installed here. Only this one may hasys take back."""
+    lifted_holds: tuple[str, ...] = ()
+    """The holds that an installation by hasys may have ended, until it has restored them."""
     copied_holds: tuple[str, ...] = ()
     copied_pins: tuple[str, ...] = ()
 

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.reconciler.upgrades.requests import ADMIT, CONFIRM, FOLLOW, MIGRATE, RESTRICT, REVERT, Restriction
+from hasys.reconciler.upgrades.requests import ADMIT, CONFIRM, FOLLOW, HOLD, MIGRATE, RESTRICT, REVERT, Restriction
+from hasys.resources.systemd_unit.upgrades import notes
 from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401
 from tests.support.messages import has_message
 from tests.support.package_nodes import Node, Site
@@ -259,3 +260,17 @@ def test_hold_or_pin_forbids_another_revision(site: Site, nodes: tuple[Node, Nod
     for restriction in (pin("1.*", 1001), pin("2.0-1", 1001), pin("2.0-2", -1), "apt-mark hold ledger"):
         n2.sh(f"rm -f /etc/apt/preferences; {restriction}")
         assert has_message(take_over(n1, n2), "upgrades.too_old"), restriction
+
+
+def test_hold_that_an_installation_has_ended_is_restored_later(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    n2.sh("apt-mark hold ledger")
+    (broken := n2.root / "bin/apt-mark").symlink_to("/bin/false")
+    assert (n2.request(ADMIT).problem, n2.package) == ("", "2.0-1 install ok installed")
+    assert notes.read(n2.config.data_dir, "1").lifted_holds == ("ledger",)
+    assert has_message(n2.request(HOLD).problem, "upgrades.hold_lost")
+    broken.unlink()
+    assert (n2.request(HOLD).problem, n2.package) == ("", "2.0-1 hold ok installed")
+    assert notes.read(n2.config.data_dir, "1").lifted_holds == ()
