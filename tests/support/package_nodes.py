@@ -93,9 +93,9 @@ class Node:
         self._records = RuntimeRecords(self.config.run_dir / "resources")
         self.create_group("1")
 
-    def create_group(self, uid: str) -> None:
+    def create_group(self, uid: str, status: pb.GroupStatus | None = None) -> None:
         nodes = [pb.GroupNode(name="n1"), pb.GroupNode(name="n2")]
-        group = pb.Group(metadata=pb.Metadata(name="app", uid=uid), spec=pb.GroupSpec(nodes=nodes))
+        group = pb.Group(metadata=pb.Metadata(name="app", uid=uid), spec=pb.GroupSpec(nodes=nodes), status=status)
         unit, directory = pb.SystemdUnit(), pb.ReplicatedDirectory()
         unit.metadata.name, unit.metadata.group, unit.spec.unit = "unit", "app", "ledger.service"
         directory.metadata.name, directory.metadata.group = "data", "app"

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from hasys.api.schema import differences
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import join_texts, msg
@@ -261,18 +262,17 @@ class Job:
 
     def _revert(self, tracker: Tracker) -> None:
         """Take back the upgrades that hasys has made here and that an administrator has since undone on the Active."""
-        if not (gap := tracker.measure()).rejected:
+        gap, is_takeover = tracker.measure(), self._request.action == requests.ADMIT
+        if not (asked := gap.rejected if is_takeover else dict(gap.rejected.items() & self._request.versions.items())):
             return
         noted = notes.read(self._config.data_dir, self._uid)
-        held = {name for name in gap.rejected if gap.installed[name].is_held} - set(noted.copied_holds)
-        own = {name for name in gap.rejected if noted.followed.get(name) == gap.installed[name].version}
-        own -= held | self._list_packages_in_use()
-        if wanted := {name: gap.rejected[name] for name in sorted(own)}:
-            is_takeover = self._request.action == requests.ADMIT
+        own = {name for name in asked if _is_own(name, gap.installed[name], noted, tracker.scope.group)}
+        own -= self._list_packages_in_use()
+        if wanted := {name: asked[name] for name in sorted(own)}:
             self._install(wanted, overrides_holds=True, is_takeover=is_takeover, is_downgrade=True)
             with notes.editing(self._config.data_dir, self._uid) as kept:  # The Active may try that version again.
                 kept.downgraded = {name: version for name, version in kept.downgraded.items() if name not in own}
-        if rejected := tracker.measure().rejected:
+        if rejected := {name: version for name, version in tracker.measure().rejected.items() if name in asked}:
             raise Refused(
                 msg(
                     "upgrades.rejected",
@@ -344,6 +344,15 @@ class Job:
         """Return the packages that an administrator has taken back from these versions."""
         rejected = notes.read(self._config.data_dir, self._uid).downgraded
         return {name for name, version in versions.items() if rejected.get(name) == version}
+
+
+def _is_own(name: str, package: Installed, noted: notes.Notes, group: pb.Group) -> bool:
+    """Return whether hasys has installed this version, and no administrator has since decided to keep it."""
+    return noted.followed.get(name) == package.version and not (
+        (package.is_held and name not in noted.copied_holds)
+        or (installer.read_pins(name, package) and name not in noted.copied_pins)
+        or any(item.key == f"package:{name}" and item.acceptance for item in differences.evaluate(group))
+    )
 
 
 def _check_restricted(name: str, has_succeeded: bool) -> None:

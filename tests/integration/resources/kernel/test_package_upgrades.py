@@ -9,13 +9,17 @@ from pathlib import Path
 
 import pytest
 
+from hasys.api.schema.differences import fact_fingerprint
 from hasys.reconciler.upgrades.requests import ADMIT, CONFIRM, FOLLOW, HOLD, MIGRATE, RESTRICT, REVERT, Restriction
 from hasys.resources.systemd_unit.upgrades import notes
+from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401
 from tests.support.messages import has_message
 from tests.support.package_nodes import Node, Site
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("apt-get"), reason="it needs root and apt")
+
+OLD = {"ledger": "1.0-1"}
 
 
 @pytest.fixture
@@ -178,9 +182,9 @@ def test_standby_takes_back_what_it_has_followed(site: Site, nodes: tuple[Node, 
     n1.upgrade()
     assert n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem == ""
     n1.sh(f"dpkg -i {site.repository}/ledger_1.0-1.deb")
-    assert has_message(n2.request(REVERT).problem, "upgrades.rejected")
+    assert has_message(n2.request(REVERT, versions=OLD).problem, "upgrades.rejected")
     (site.repository / "Packages").write_text(old_index)
-    assert (n2.request(action).problem, n2.package) == ("", "1.0-1 install ok installed")
+    assert (n2.request(action, versions=OLD).problem, n2.package) == ("", "1.0-1 install ok installed")
 
 
 @pytest.mark.parametrize("is_held", [False, True])
@@ -196,7 +200,7 @@ def test_downgrade_does_not_spread_after_a_failure_or_through_a_hold(
     (site.repository / "Packages").write_text(old_index)
     if is_held:
         n2.sh("apt-mark hold ledger")
-        assert has_message(n2.request(REVERT).problem, "upgrades.rejected")
+        assert has_message(n2.request(REVERT, versions=OLD).problem, "upgrades.rejected")
     else:
         assert n2.request(ADMIT, may_install=False).problem == ""
     assert n2.package.split()[0] == "2.0-1"
@@ -274,3 +278,31 @@ def test_hold_that_an_installation_has_ended_is_restored_later(site: Site, nodes
     broken.unlink()
     assert (n2.request(HOLD).problem, n2.package) == ("", "2.0-1 hold ok installed")
     assert notes.read(n2.config.data_dir, "1").lifted_holds == ()
+
+
+@pytest.mark.parametrize("decision", ["not requested", "pinned", "accepted"])
+def test_standby_keeps_a_version_that_an_administrator_wants_there(
+    site: Site, nodes: tuple[Node, Node], decision: str
+) -> None:
+    n1, n2 = nodes
+    old_index = (site.repository / "Packages").read_text()
+    site.publish("2.0-1")
+    n1.upgrade()
+    assert n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem == ""
+    n1.sh(f"dpkg -i {site.repository}/ledger_1.0-1.deb")
+    (site.repository / "Packages").write_text(old_index)
+    if decision == "not requested":
+        assert n2.request(REVERT, versions={"other": "1"}).problem == ""
+    elif decision == "pinned":
+        n2.sh(pin("2.*", 1001))
+        assert has_message(n2.request(REVERT, versions=OLD).problem, "upgrades.rejected")
+    else:
+        facts = {"n1": pb.Fact(attributes={"version": "1.0-1"}), "n2": pb.Fact(attributes={"version": "2.0-1"})}
+        status = pb.GroupStatus()
+        status.assignment.node = "n2"
+        status.comparison.differences.add(key="package:ledger", nodes=facts)
+        fingerprints = {node: fact_fingerprint(fact) for node, fact in facts.items()}
+        status.comparison.acceptances.add(key="package:ledger", fingerprints=fingerprints)
+        n2.create_group("1", status)
+        n2.request(ADMIT)
+    assert n2.package.split()[0] == "2.0-1"
