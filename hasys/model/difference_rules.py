@@ -38,6 +38,8 @@ SCRIPT_TEXT = "portable_names"
 Version 0.5.0 takes an unknown attribute for a difference, and a changed ``content`` would end stored acceptances. It
 ignores this attribute in everything except certificates, so scripts borrow it.
 """
+DATA_VERSIONS = ("minimum",)
+"""The attributes of a package that describe the group's data instead of a node. Only the Active reports them."""
 _RENEWAL_FRACTION = 0.1
 """Certificates whose ends are closer than this part of their lifetime were issued together, one for each node."""
 MAX_NAMED_SETTINGS = 4
@@ -68,6 +70,10 @@ class Assessment:
     message: str
     is_breaking: bool
     """Whether the service would not work on the Standby as it does on the Active, if it needs the dependency."""
+    is_needed: bool = False
+    """Whether the difference itself shows that the service needs the dependency."""
+    is_acceptable: bool = True
+    """Whether an acceptance restores the redundancy."""
 
 
 def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]) -> bool:
@@ -89,7 +95,7 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
         low, high = sorted(_as_number(attributes.get("value", "")) or 0.0 for attributes in (first, second))
         return low >= high * _MEMORY_TOLERANCE
     return _has_same_content(first, second) and all(
-        first.get(name) == second.get(name) for name in {*first, *second} if name not in _CONTENT
+        first.get(name) == second.get(name) for name in {*first, *second} if name not in (*_CONTENT, *DATA_VERSIONS)
     )
 
 
@@ -196,6 +202,14 @@ def _as_number(text: str) -> float | None:
 
 
 def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
+    versions = _contrast_attribute("version", active, standby)
+    if active["minimum"] and compare_versions(standby["version"], active["minimum"]) < 0:
+        message = msg(
+            "difference.too_old",
+            "version {values}; the data needs the newer one, which a takeover would have to install first",
+            values=versions,
+        )
+        return Assessment(message, is_breaking=True, is_needed=True, is_acceptable=False)
     for fact in (standby, active):
         if fact["state"]:
             message = msg(
@@ -220,7 +234,6 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
         pins = _contrast_attribute("pins", active, standby)
         return Assessment(msg("difference.pins", "pins {values}", values=pins), is_breaking=False)
     is_older = compare_versions(standby["version"], active["version"], upstream_only=True) < 0
-    versions = _contrast_attribute("version", active, standby)
     is_frozen = active["hold"] or (active["pins"] and active["pins"] != standby["pins"])
     if is_frozen and compare_versions(standby["version"], active["version"]) > 0:
         message = msg("difference.version_held", "version {values}, where it is held back", values=versions)

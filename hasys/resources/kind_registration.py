@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
@@ -70,6 +70,9 @@ class StartGate(Protocol):
 
     async def explain_postponed(self, group: str) -> str:
         """Return why a test of the group on this node would not show what a failover does, or ""."""
+
+    async def describe_data(self, group: str) -> Mapping[str, Mapping[str, str]]:
+        """Return for each package what the data demands of other nodes, as attributes of the comparison."""
 
 
 START_GATE: ServiceKey[StartGate] = ServiceKey()

@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
-from hasys.model.difference_rules import COVERAGE_PREFIXES, VALIDITY, NodeFact, assess, get_script_text
+from hasys.model.difference_rules import COVERAGE_PREFIXES, DATA_VERSIONS, VALIDITY, NodeFact, assess, get_script_text
 from hasys.model.protected_paths import is_within
 from hasys.v1 import objects_pb2 as pb
 
@@ -34,11 +34,12 @@ class NodeDifference:
     message: str
     is_breaking: bool
     acceptance: pb.DifferenceAcceptance | None
+    is_acceptable: bool = True
 
     @property
     def needs_attention(self) -> bool:
-        """Whether the difference is breaking and has not been accepted."""
-        return self.is_breaking and self.acceptance is None
+        """Whether the difference is breaking and no acceptance makes up for that."""
+        return self.is_breaking and (self.acceptance is None or not self.is_acceptable)
 
 
 def reference_node(group: pb.Group) -> str:
@@ -73,8 +74,11 @@ def evaluate(group: pb.Group) -> list[NodeDifference]:
                 acceptance = acceptances.get(difference.key)
                 if acceptance is not None and not _covers(acceptance, difference, (active, node)):
                     acceptance = None
-                is_breaking = assessment.is_breaking and difference.required and group.spec.mode != pb.GroupSpec.Farm
-                result.append(NodeDifference(difference.key, node, assessment.message, is_breaking, acceptance))
+                is_needed = (difference.required or assessment.is_needed) and group.spec.mode != pb.GroupSpec.Farm
+                message, is_breaking = assessment.message, assessment.is_breaking and is_needed
+                result.append(
+                    NodeDifference(difference.key, node, message, is_breaking, acceptance, assessment.is_acceptable)
+                )
     return sorted(
         result,
         key=lambda item: (item.acceptance is not None, not item.is_breaking, key_order(item.key), item.node),
@@ -118,7 +122,7 @@ def fact_fingerprint(fact: pb.Fact) -> str:
 
     So are a package's hold and pins, which earlier releases did not report when they stored an acceptance.
     """
-    attributes = (item for item in fact.attributes.items() if item[0] not in ("hold", "pins"))
+    attributes = (item for item in fact.attributes.items() if item[0] not in ("hold", "pins", *DATA_VERSIONS))
     return _fingerprint(sorted(item for item in attributes if not item[0].startswith(("portable", *VALIDITY))))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import partial
 
 from hasys.comparison.collector import Collector
@@ -10,6 +11,7 @@ from hasys.reconciler.components import Components
 from hasys.reconciler.monitoring.fact_reporter import FactReporter
 from hasys.reconciler.monitoring.incomplete_checks import get_incomplete_checks
 from hasys.resources.application.cgroup import GROUPS_DIR
+from hasys.resources.kind_registration import START_GATE
 from hasys.util.worker import Worker
 
 
@@ -17,4 +19,11 @@ async def wire(agent: Components) -> None:
     collector = Worker(partial(Collector, Machine(), (agent.node, *agent.config.me.addresses), agent.config.data_dir))
     groups_cgroup = f"{agent.cgroup.path.name}/{GROUPS_DIR}"
     checks = get_incomplete_checks(agent)
-    agent.start(FactReporter(agent.node, agent.cache, collector, agent.store.exchange_facts, groups_cgroup, checks))
+    reporter = FactReporter(agent.node, agent.cache, collector, agent.store.exchange_facts, groups_cgroup, checks)
+    reporter.describe_data = partial(_describe_data, agent)
+    agent.start(reporter)
+
+
+async def _describe_data(agent: Components, group: str) -> Mapping[str, Mapping[str, str]]:
+    gate = agent.services.get(START_GATE)  # The first unit or database creates it.
+    return await gate.describe_data(group) if gate else {}

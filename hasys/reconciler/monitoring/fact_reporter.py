@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import replace
 from hashlib import sha256
 
 import anyio
@@ -45,6 +46,7 @@ CPU_SHARE, CPU_BURST_SECONDS = 0.003, 10.0
 MAX_REQUEST_BYTES = 1024 * 1024
 """The size of a request above which the facts of further groups wait for the next one."""
 _CHECK = "comparison"
+_PackageAttributes = Mapping[str, Mapping[str, str]]
 
 
 class FactReporter:
@@ -62,6 +64,8 @@ class FactReporter:
         """``groups_cgroup`` contains the cgroups of this node's groups, relative to the cgroup file system."""
         self._node, self._cache, self._collector, self._exchange = node, cache, collector, exchange
         self._groups_cgroup, self._checks = groups_cgroup, checks
+        self.describe_data: Callable[[str], Awaitable[_PackageAttributes]] | None = None
+        """See :meth:`hasys.resources.kind_registration.StartGate.describe_data`."""
         self._digest_key = b""
         self._keys: dict[str, api.GroupKeys] = {}
         self._reports: dict[str, api.GroupFacts] = {}
@@ -157,24 +161,29 @@ class FactReporter:
         unit_groups = {unit: name for name, required in requirements.items() for unit in required.units}
         if len(databases := [name for name, required in requirements.items() if required.replicating_users]) == 1:
             unit_groups.setdefault(MANAGED_DATABASE, databases[0])
+        data = {name: await self.describe_data(name) if self.describe_data else {} for name in requirements}
         requests = {
-            name: GroupRequest(
-                required, tuple(self._keys[name].keys) if name in self._keys else (), self._state_of(name, unit_groups)
-            )
+            name: GroupRequest(required, self._list_keys(name, data[name]), self._state_of(name, unit_groups))
             for name, required in requirements.items()
         }
         groups = [self._cache.groups[name] for name in requests if name in self._cache.groups]
-        inputs = requests, self._digest_key, [(group.status.assignment.epoch, group.status.phase) for group in groups]
+        phases = [(group.status.assignment.epoch, group.status.phase) for group in groups]
+        inputs = requests, data, self._digest_key, phases
         is_due = inputs != self._inputs or anyio.current_time() >= self._collected_at + REFRESH_SECONDS
         used = self._collector.cpu_seconds
         try:
             if is_due or await self._collector.run(Collector.has_changed):
                 results = await self._collector.run(Collector.collect, requests, self._digest_key)
+                results = {name: _add_data(result, data[name]) for name, result in results.items()}
                 self._reports = await to_thread.run_sync(self._build_reports, results)
                 self._inputs, self._collected_at = inputs, anyio.current_time()
                 self._checks.update(_CHECK, await self._collector.run(Collector.describe_omissions))
         finally:
             self._cpu_credit -= self._collector.cpu_seconds - used
+
+    def _list_keys(self, name: str, packages: Iterable[str]) -> tuple[str, ...]:
+        keys = self._keys[name].keys if name in self._keys else ()
+        return tuple(dict.fromkeys((*(f"package:{package}" for package in packages), *keys)))
 
     def _state_of(self, name: str, unit_groups: Mapping[str, str]) -> GroupState | None:
         group = self._cache.groups.get(name)
@@ -237,6 +246,16 @@ class FactReporter:
             else:
                 self._keys[keys.group] = keys
         return bool(response.groups)
+
+
+def _add_data(result: GroupResult, packages: _PackageAttributes) -> GroupResult:
+    """Have the packages that the data knows compared, even if nothing else leads to them."""
+    facts, discovered = dict(result.facts), dict(result.discovered)
+    for name, attributes in packages.items():
+        if (fact := facts.get(key := f"package:{name}")) and fact.attributes:
+            facts[key] = replace(fact, attributes={**fact.attributes, **attributes})
+            discovered.setdefault(key, False)
+    return replace(result, facts=facts, discovered=discovered)
 
 
 def _report(group: str, result: GroupResult) -> api.GroupFacts:

@@ -148,4 +148,4 @@ def _list_differences(group: pb.Group, node: str) -> Iterator[tuple[str, bool, _
         if item.node == node and item.key in stored and not item.acceptance and active in stored[item.key].nodes:
             theirs, own = (dict(stored[item.key].nodes[name].attributes) for name in (active, node))
             if "version" in theirs and "version" in own:
-                yield item.key.removeprefix(_PREFIX), stored[item.key].required, theirs, own
+                yield item.key.removeprefix(_PREFIX), stored[item.key].required or "minimum" in theirs, theirs, own

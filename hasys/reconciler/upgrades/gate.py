@@ -19,6 +19,7 @@ from hasys.reconciler.upgrades import requests
 from hasys.reconciler.upgrades.requests import Outcome, Request
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, PermanentError, State
+from hasys.resources.systemd_unit.upgrades import notes
 from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
 from hasys.util.package_holds import PackageHolds, find_frontend
@@ -68,6 +69,10 @@ class PackageGate:
         self._config, self._cache, self._record_event, self._run_job = config, cache, record_event, run_job
         self._records, self._holds = RuntimeRecords(config.run_dir / "resources"), PackageHolds(config.run_dir)
         self._starts: dict[str, _Start] = {}
+        self._gaps: dict[str, Gap] = {}
+        """The latest measurement of each group while it ran here."""
+        self._described: dict[str, object] = {}
+        """The state of each group at its last measurement for the comparison."""
         self._threads = anyio.CapacityLimiter(4)  # A disk that hangs must not use up the threads of the drivers.
 
     def find_scope(self, name: str) -> Scope | None:
@@ -109,6 +114,24 @@ class PackageGate:
             names=", ".join(names[:4]),
             node=self._config.name,
         )
+
+    async def describe_data(self, group: str) -> Mapping[str, Mapping[str, str]]:
+        """The Active speaks for the data, because a Standby may be unable to read the record."""
+        status = self._cache.groups.get(group, pb.Group()).status
+        if status.assignment.node != self._config.name or (scope := self.find_scope(group)) is None:
+            return {}
+        # The hook and the job change the notes together with the record.
+        state = scope.uid, status.assignment.epoch, notes.read_signature(self._config.data_dir, scope.uid)
+        if status.phase in ("Running", "Degraded") and state != self._described.get(group):
+            self._described[group] = state
+            await self._measure_running(scope)
+        gap = self._gaps.get(group, Gap())
+        return {name: {"minimum": gap.data[name].minimum} for name in gap.installed if gap.data[name].minimum}
+
+    async def _measure_running(self, scope: Scope) -> Gap | None:
+        if gap := await self.measure(scope):
+            self._gaps[scope.name] = gap
+        return gap
 
     def watch(self, driver: Driver, on_problem: Callable[[str], None]) -> None:
         instance = driver.context.instance
@@ -183,7 +206,7 @@ class PackageGate:
         """Run the scripts that the start has left, because the agent was restarted."""
         start = self._get_start(scope.name, scope.group.status.assignment.epoch)
         async with start.lock:
-            if self._holds.age() is not None or (gap := await self.measure(scope)) is None:
+            if self._holds.age() is not None or (gap := await self._measure_running(scope)) is None:
                 return
             if start.has_failed:
                 if not gap.ahead:  # An administrator has finished or undone the upgrade.

@@ -126,6 +126,18 @@ async def test_keys_of_other_nodes_are_examined_but_not_claimed(tmp_path: Path) 
     )
 
 
+async def test_versions_that_the_data_needs_are_reported_with_their_packages(tmp_path: Path) -> None:
+    (tmp_path / "var/lib/dpkg").mkdir(parents=True)
+    (tmp_path / "var/lib/dpkg/status").write_text("Package: ledger\nStatus: install ok installed\nVersion: 2\n")
+    leader = Leader()
+    reporter = make_reporter(tmp_path, leader, group(), UNIT)
+    for minimum in "12":
+        reporter.describe_data = AsyncMock(return_value={"ledger": {"minimum": minimum}})
+        await reporter.report()
+        assert leader.reports[-1].facts["package:ledger"].attributes == {"version": "2", "minimum": minimum}
+        assert dict(leader.reports[-1].discovered)["package:ledger"] is False
+
+
 async def test_new_leader_gets_the_facts_at_once(tmp_path: Path) -> None:
     leader = Leader(api.GroupKeys(group="web", resend=True))
     await make_reporter(tmp_path, leader, group(), UNIT).report()

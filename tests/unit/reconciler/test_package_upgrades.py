@@ -14,7 +14,8 @@ import anyio
 import pytest
 
 from hasys.api.schema import kinds
-from hasys.api.schema.differences import fact_fingerprint
+from hasys.api.schema.differences import evaluate, fact_fingerprint, summarize
+from hasys.api.server import difference_updates
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.upgrades import requests
@@ -28,6 +29,7 @@ from hasys.resources.systemd_unit.upgrades import notes, packages
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
 
@@ -388,3 +390,34 @@ async def test_hold_is_restored_after_a_power_loss_even_without_a_majority(tmp_p
     await gate.follow(3 * VERSION_CHECK_SECONDS)
     assert gate.actions.count(requests.HOLD) > 2
     assert gate.events == ["PackageUpdateFailed"] * 2  # Once for each agent.
+
+
+async def compare(directory: Path, data: DataVersion, standby: str, *, is_accepted: bool = False) -> dict[str, str]:
+    """Return why the Standby n2 does not count as redundant, if the comparison knows no need for the package."""
+    gate = Gate(directory, data.version, data)
+    own = {"version": data.version, **(await gate.describe_data("app"))["ledger"]}
+    reports = {
+        node: api.GroupFacts(facts={"package:ledger": pb.Fact(attributes=fact)}, discovered={"package:ledger": False})
+        for node, fact in (("n1", own), ("n2", {"version": standby}))
+    }
+    difference_updates.update_differences(gate.group, reports)
+    assert bool(gate.group.status.comparison.differences) == (standby != data.version)
+    if is_accepted:
+        difference_updates.set_acceptances(gate.group, ["package:ledger"], pb.DifferenceAcceptance())
+    return summarize(evaluate(gate.group))
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+async def test_standby_that_is_too_old_for_the_data_is_not_redundant(tmp_path: Path, is_accepted: bool) -> None:
+    data = OLD.meet("1.0-2", "other scripts").meet("1.0-3", "other scripts").finish("1.0-3")
+    assert has_message((await compare(tmp_path, data, "1.0-1", is_accepted=is_accepted))["n2"], "difference.too_old")
+    assert [await compare(tmp_path, data, version) for version in ("1.0-2", "1.0-3", "2.0-1")] == [{}] * 3
+
+
+async def test_standby_follows_a_package_that_only_the_data_needs(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", OLD, active="n2")  # Its directories are hidden, so it cannot read the record.
+    gate.differ({"version": "1.0-1"}, {"version": "2.0-1", "minimum": "2.0-1"})
+    gate.group.status.comparison.differences[0].required = False
+    gate.update()
+    await gate.follow(3 * VERSION_CHECK_SECONDS)
+    assert (gate.actions, await gate.describe_data("app")) == ([FOLLOW], {})

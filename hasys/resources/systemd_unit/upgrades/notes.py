@@ -10,7 +10,7 @@ from pathlib import Path
 from hasys.config.state import records
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
 from hasys.util import dataclass_json
-from hasys.util.files import ensure_private_directory, lock_directory
+from hasys.util.files import ensure_private_directory, lock_directory, signature
 
 _DIRECTORY = "packages"
 
@@ -39,6 +39,11 @@ def read(data_dir: Path, uid: str) -> Notes:
     with suppress(records.Damaged):  # The record with the data has what safety depends on.
         return records.read(data_dir / _DIRECTORY / f"{uid}.json", dataclass_json.parser(Notes)) or Notes()
     return Notes()
+
+
+def read_signature(data_dir: Path, uid: str) -> object:
+    """Return a value that changes with the notes."""
+    return signature(data_dir / _DIRECTORY / f"{uid}.json")
 
 
 @contextmanager
