@@ -38,7 +38,7 @@ SCRIPT_TEXT = "portable_names"
 Version 0.5.0 takes an unknown attribute for a difference, and a changed ``content`` would end stored acceptances. It
 ignores this attribute in everything except certificates, so scripts borrow it.
 """
-DATA_VERSIONS = ("minimum",)
+DATA_VERSIONS = ("minimum", "rejected")
 """The attributes of a package that describe the group's data instead of a node. Only the Active reports them."""
 _RENEWAL_FRACTION = 0.1
 """Certificates whose ends are closer than this part of their lifetime were issued together, one for each node."""
@@ -201,6 +201,14 @@ def _as_number(text: str) -> float | None:
         return None
 
 
+def _is_abandoned(version: str, active: NodeFact) -> bool:
+    """Return whether this is the version that the Active has gone back from, or a revision with the same migration."""
+    is_rejected, is_current = (
+        not compare_versions(version, active[name], upstream_only=True) for name in ("rejected", "version")
+    )
+    return version == active["rejected"] or (is_rejected and not is_current)
+
+
 def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
     versions = _contrast_attribute("version", active, standby)
     if active["minimum"] and compare_versions(standby["version"], active["minimum"]) < 0:
@@ -210,6 +218,14 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
             values=versions,
         )
         return Assessment(message, is_breaking=True, is_needed=True, is_acceptable=False)
+    if active["rejected"] and _is_abandoned(standby["version"], active):
+        message = msg(
+            "difference.abandoned",
+            "version {values}, which was downgraded; a failover would migrate the data again, so downgrade {node} too",
+            values=versions,
+            node=standby.node,
+        )
+        return Assessment(message, is_breaking=True, is_needed=True)
     for fact in (standby, active):
         if fact["state"]:
             message = msg(

@@ -126,7 +126,11 @@ class PackageGate:
             self._described[group] = state
             await self._measure_running(scope)
         gap = self._gaps.get(group, Gap())
-        return {name: {"minimum": gap.data[name].minimum} for name in gap.installed if gap.data[name].minimum}
+        return {
+            name: {"minimum": data.minimum} | ({"rejected": data.rejected} if data.rejected else {})
+            for name in gap.installed
+            if (data := gap.data[name]).minimum
+        }
 
     async def _measure_running(self, scope: Scope) -> Gap | None:
         if gap := await self.measure(scope):

@@ -421,3 +421,11 @@ async def test_standby_follows_a_package_that_only_the_data_needs(tmp_path: Path
     gate.update()
     await gate.follow(3 * VERSION_CHECK_SECONDS)
     assert (gate.actions, await gate.describe_data("app")) == ([FOLLOW], {})
+
+
+async def test_standby_with_an_abandoned_version_is_not_redundant_unless_that_is_accepted(tmp_path: Path) -> None:
+    data = NEW.lower("1.0-1", "a")
+    for version in ("2.0-1", "2.0-2"):
+        assert has_message((await compare(tmp_path, data, version))["n2"], "difference.abandoned")
+    assert await compare(tmp_path, data, "2.0-1", is_accepted=True) == {}
+    assert [await compare(tmp_path, data, version) for version in ("1.0-1", "1.0-2", "3.0-1")] == [{}] * 3
