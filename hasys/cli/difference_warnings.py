@@ -9,10 +9,11 @@ import click
 from hasys.api.schema.proofs import ProofOutcome
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.output_translation import echo
+from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.comparison import refresh_comparison
 
 differences_yes_option = click.option(
     "-y", "--yes", is_flag=True, help="Do not ask for confirmation, even if the other node differs from the Active."
@@ -33,9 +34,18 @@ def format_warning(group: str, node: str, summary: str) -> str:
 def confirm_planned_move(spec: pb.OperationSpec, ask: Callable[[str], None] | None) -> None:
     """Print a warning for each group that the operation would move to a node that differs, and then call ``ask``.
 
-    Scripts pass no ``ask``, so that a difference never stops an unattended move.
+    Scripts pass no ``ask``, so that a difference never stops an unattended move, and no comparison delays it.
     """
-    warnings = run_with_client(lambda cluster: _fetch_warnings(cluster, spec))
+
+    def is_moved(group: api.GroupView) -> bool:
+        return group.name == spec.group if spec.group else group.active == spec.node
+
+    async def fetch(cluster: ClusterClient) -> list[str]:
+        if ask is not None:
+            await refresh_comparison(cluster, is_moved, warn)
+        return await _fetch_warnings(cluster, spec)
+
+    warnings = run_with_client(fetch)
     for warning in warnings:
         echo(warning, err=True)
     if warnings and ask is not None:

@@ -87,6 +87,7 @@ class Collector:
         self._records = GroupRecords(data_dir / RECORDS_FILE if data_dir else None)
         self._digest_cache = data_dir / CACHE_DIRECTORY if data_dir else None
         self._digests: SoftwareDigests | None = None
+        self._sweeps_requested_at = 0.0
         self._coverages: dict[str, Coverage] = {}
         """The coverage of each group by its UID."""
         self._watch = WriteWatch(machine.root)
@@ -98,9 +99,17 @@ class Collector:
         """Stop watching writes until the next collection."""
         self._watch.close()
 
+    def request_sweeps(self) -> None:
+        """Have the next collections check each file of unpackaged software, even if no directory has changed."""
+        self._sweeps_requested_at = self._clock()
+
+    def is_unfinished(self) -> bool:
+        """Return whether the last collection has left the reading of some software to the next one."""
+        return self._digests is not None and self._digests.is_unfinished
+
     def has_changed(self) -> bool:
         """Return whether a file or a setting that the last collection read has changed, or new data was found."""
-        if self._digests is not None and self._digests.is_unfinished:
+        if self.is_unfinished():
             return True
         return self._receive_writes() or self._machine.has_changed() or self._has_configuration_changed()
 
@@ -153,7 +162,9 @@ class Collector:
             if name in requests and findings.requirements == requests[name].requirements
         }
         if self._digest_cache:
-            self._digests = SoftwareDigests(self._digest_cache, self._clock, digester.identities)
+            self._digests = SoftwareDigests(
+                self._digest_cache, self._clock, digester.identities, self._sweeps_requested_at
+            )
         try:
             results = {name: self._collect_group(name, request, examiner) for name, request in requests.items()}
             if self._digests is not None:

@@ -17,6 +17,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unknown, code_of
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.message_codes import Code
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 
@@ -144,5 +145,8 @@ def step_progress(operation: pb.Operation) -> int:
 
 async def reachable_servers(cluster: Client) -> list[str]:
     """Return the nodes whose agents can be called now."""
-    nodes = (await cluster.status()).nodes
-    return [node.name for node in nodes if node.role != "Witness" and node.state in ("Ready", "Drained")]
+    return list_reachable_servers(await cluster.status())
+
+
+def list_reachable_servers(status: api.StatusResponse) -> list[str]:
+    return [node.name for node in status.nodes if node.role != "Witness" and node.state in ("Ready", "Drained")]

@@ -44,6 +44,7 @@ RELEASE = "5144097a"
 LATER_STEPS: set[object] = {
     group_steps.cancel_drill,
     group_steps.inspect_in_drill,
+    group_steps.report_facts,
     group_steps.skip_quarantine,
     pg.inspect_entry,
     pg.repair_settings,

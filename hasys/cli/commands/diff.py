@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,11 +19,12 @@ from hasys.cli.commands.module.proposal_report import expect_option, report_prop
 from hasys.cli.feature_table import FIX_DIFFERENCES
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
-from hasys.cli.output_translation import translate
+from hasys.cli.output_translation import translate, warn
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
+from hasys.workflows.comparison import refresh_comparison
 
 
 @click.command()
@@ -54,7 +56,8 @@ def diff(
     """Show how the other nodes of GROUP differ from its Active.
 
     hasys continuously compares what the group depends on: packages, units, configuration files, users, programs,
-    libraries, mounts, certificates and limits. A change appears within about 20 seconds.
+    libraries, mounts, certificates and limits. On a terminal and with --fix, an administrator gets a new comparison.
+    Otherwise a change appears within about a minute.
 
     A breaking difference makes the group not redundant, but never prevents a failover. An accepted difference no longer
     counts, until it changes on either node.
@@ -77,6 +80,8 @@ def diff(
         return
 
     async def fetch(cluster: ClusterClient) -> api.DifferencesResponse:
+        if not (fix or accept or accept_all or revoke) and _is_interactive():  # A script may poll this list.
+            await refresh_comparison(cluster, lambda view: view.name == group, warn)
         keys = dict.fromkeys(accept or revoke, "")
         if not keys:
             response = await cluster.differences(group)
@@ -112,6 +117,10 @@ def diff(
                 group=group,
             )
         )
+
+
+def _is_interactive() -> bool:
+    return sys.stdin.isatty()
 
 
 def _row(item: api.DifferenceView) -> list[str | Text]:

@@ -61,7 +61,11 @@ class Summary(NamedTuple):
 class SoftwareDigests:
     """The digests of one pass."""
 
-    def __init__(self, directory: Path, clock: Callable[[], float], identities: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self, directory: Path, clock: Callable[[], float], identities: tuple[str, ...] = (), requested_at: float = 0.0
+    ) -> None:
+        """Software whose last sweep was before ``requested_at`` gets another one."""
+        self._requested_at = requested_at
         self.is_unfinished = False
         """Whether the pass has run out of time."""
         self._directory, self._clock, self._digester = directory, clock, Digester(b"", identities)
@@ -94,7 +98,10 @@ class SoftwareDigests:
     def _is_sweep_due(self, file: Path, summary: Summary) -> bool:
         interval = max(SWEEP_SECONDS, summary.visited / ENTRIES_PER_SECOND)
         with suppress(OSError):
-            return self._remaining > 0 and abs(self._clock() - file.stat().st_mtime) >= interval
+            swept_at = file.stat().st_mtime
+            is_requested = swept_at < self._requested_at <= self._clock()
+            self.is_unfinished |= is_requested and self._remaining <= 0
+            return self._remaining > 0 and (is_requested or abs(self._clock() - swept_at) >= interval)
         return True
 
     def _sweep(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
+from hasys.api.schema.node_steps import group_steps
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import Machine
 from hasys.reconciler.components import Components
@@ -21,6 +22,7 @@ async def wire(agent: Components) -> None:
     checks = get_incomplete_checks(agent)
     reporter = FactReporter(agent.node, agent.cache, collector, agent.store.exchange_facts, groups_cgroup, checks)
     reporter.describe_data = partial(_describe_data, agent)
+    agent.step_handlers.update([group_steps.report_facts.handled_by(reporter.report_now)])
     agent.start(reporter)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from hashlib import sha256
 
 import anyio
@@ -43,10 +43,24 @@ REFRESH_SECONDS = 40.0
 """The interval between collections without a change. They find what no file shows, such as a newly loaded plugin."""
 CPU_SHARE, CPU_BURST_SECONDS = 0.003, 10.0
 """The share of a core that checks and collections may use on average, and the time that they may use in advance."""
+MAX_CHANGE_CPU_SECONDS = CPU_SHARE * REFRESH_SECONDS
+"""The most that is charged for a collection that finds a change. Reading an upgrade once must not hide the next one."""
+MAX_DEMANDED_ROUNDS = 12
+"""The number of collections and exchanges for a command, which waits until all software has been read."""
 MAX_REQUEST_BYTES = 1024 * 1024
 """The size of a request above which the facts of further groups wait for the next one."""
 _CHECK = "comparison"
 _PackageAttributes = Mapping[str, Mapping[str, str]]
+
+
+@dataclass(slots=True)
+class _Demand:
+    """What the waiting commands ask of the next report, and its result."""
+
+    is_made: anyio.Event = field(default_factory=anyio.Event)
+    is_answered: anyio.Event = field(default_factory=anyio.Event)
+    rereads: bool = False
+    is_complete: bool = False
 
 
 class FactReporter:
@@ -76,23 +90,38 @@ class FactReporter:
         self._inputs: object = None
         self._collected_at = self._exchanged_at = -math.inf
         self._cpu_credit = CPU_BURST_SECONDS
+        self._is_unfinished = False
+        self._demand = _Demand()
 
     async def run(self) -> None:
         """Report until cancelled."""
+        pause = 0.0
         while True:
-            await anyio.sleep(CHECK_SECONDS)
-            self._cpu_credit = min(CPU_BURST_SECONDS, self._cpu_credit + CHECK_SECONDS * CPU_SHARE)
+            with anyio.move_on_after(CHECK_SECONDS + pause) as wait:
+                await self._demand.is_made.wait()
+            if wait.cancelled_caught:
+                self._cpu_credit = min(CPU_BURST_SECONDS, self._cpu_credit + CHECK_SECONDS * CPU_SHARE)
+            demand, self._demand, pause = self._demand, _Demand(), 0.0
             if self._cache.synced and not self._cache.stale and self._cache.level >= cluster_level.ROUTINE_OPERATIONS:
                 try:
-                    await self.report()
+                    demand.is_complete = await self.report(is_demanded=demand.is_made.is_set(), rereads=demand.rereads)
                 except WorkerFailed as e:
-                    await anyio.sleep(self._fail(str(e)))
+                    pause = self._fail(str(e))
                 except HasysError as e:
                     log.debug("cannot report facts: %s", e)
                 except Exception as e:  # A file of any content must not crash the agent.
                     log.exception("cannot collect the facts for the comparison of nodes")
                     # The text of the error could quote a secret file, and every viewer sees the event.
-                    await anyio.sleep(max(self._fail(type(e).__name__), REFRESH_SECONDS))
+                    pause = max(self._fail(type(e).__name__), REFRESH_SECONDS)
+            demand.is_answered.set()
+
+    async def report_now(self, rereads: bool) -> bool:
+        """Carry out the step ``report_facts``. :meth:`run` does the work, so a timeout does not interrupt it."""
+        demand = self._demand
+        demand.rereads |= rereads
+        demand.is_made.set()
+        await demand.is_answered.wait()
+        return demand.is_complete
 
     def _fail(self, cause: str) -> float:
         """Stop confirming the last facts, record the cause, and return the pause before the next attempt."""
@@ -101,8 +130,11 @@ class FactReporter:
             _CHECK, msg("comparison.stopped", "the comparison of nodes has stopped: {cause}", cause=cause)
         )
 
-    async def report(self) -> None:
-        """Collect the facts if anything has changed, and send what the leader lacks. Raise ``HasysError``."""
+    async def report(self, *, is_demanded: bool = False, rereads: bool = False) -> bool:
+        """Collect the facts if anything has changed, and send what the leader lacks. Raise ``HasysError``.
+
+        Return whether nothing is left to do. A report that a command has demanded neither needs nor uses CPU credit.
+        """
         requirements = self._current_requirements()
         if not requirements:
             if self._digest_key:
@@ -110,13 +142,18 @@ class FactReporter:
             self._checks.update(_CHECK)
             self._digest_key = b""
             self._reports, self._results, self._keys, self._sent, self._inputs = {}, {}, {}, {}, None
-            return
+            return True
         if not self._digest_key:
             self._digest_key = (await self._exchange(api.ExchangeFactsRequest(node=self._node))).digest_key
-        for _ in range(2):  # The response may name keys to examine, or request the facts again.
-            await self._collect(requirements)
-            if not await self._send():
-                return
+        if rereads:
+            self._inputs = None
+            await self._collector.run(Collector.request_sweeps)
+        # The response may name keys to examine, or request the facts again.
+        for _ in range(MAX_DEMANDED_ROUNDS if is_demanded else 2):
+            await self._collect(requirements, is_demanded)
+            if not await self._send(is_demanded) and not (is_demanded and self._is_unfinished):
+                return not self._is_unfinished
+        return False
 
     def _current_requirements(self) -> dict[str, Requirements]:
         """Return the requirements of the groups that this node must report on."""
@@ -154,8 +191,8 @@ class FactReporter:
         # A group on a single node is not compared, but its paths are off limits for the other groups.
         return total if len(group.spec.nodes) > 1 else Requirements(managed_paths=total.managed_paths)
 
-    async def _collect(self, requirements: Mapping[str, Requirements]) -> None:
-        if self._cpu_credit < 0:
+    async def _collect(self, requirements: Mapping[str, Requirements], is_demanded: bool) -> None:
+        if self._cpu_credit < 0 and not is_demanded:
             return
         self._keys = {name: keys for name, keys in self._keys.items() if name in requirements}
         unit_groups = {unit: name for name, required in requirements.items() for unit in required.units}
@@ -170,16 +207,21 @@ class FactReporter:
         phases = [(group.status.assignment.epoch, group.status.phase) for group in groups]
         inputs = requests, data, self._digest_key, phases
         is_due = inputs != self._inputs or anyio.current_time() >= self._collected_at + REFRESH_SECONDS
-        used = self._collector.cpu_seconds
+        used, max_charge = self._collector.cpu_seconds, math.inf
         try:
             if is_due or await self._collector.run(Collector.has_changed):
                 results = await self._collector.run(Collector.collect, requests, self._digest_key)
                 results = {name: _add_data(result, data[name]) for name, result in results.items()}
+                was_unfinished = self._is_unfinished
+                self._is_unfinished = await self._collector.run(Collector.is_unfinished)
+                if was_unfinished or self._is_unfinished or results != self._results:
+                    max_charge = MAX_CHANGE_CPU_SECONDS
                 self._reports = await to_thread.run_sync(self._build_reports, results)
                 self._inputs, self._collected_at = inputs, anyio.current_time()
                 self._checks.update(_CHECK, await self._collector.run(Collector.describe_omissions))
         finally:
-            self._cpu_credit -= self._collector.cpu_seconds - used
+            if not is_demanded:
+                self._cpu_credit -= min(self._collector.cpu_seconds - used, max_charge)
 
     def _list_keys(self, name: str, packages: Iterable[str]) -> tuple[str, ...]:
         keys = self._keys[name].keys if name in self._keys else ()
@@ -218,7 +260,7 @@ class FactReporter:
             for name, result in self._results.items()
         }
 
-    async def _send(self) -> bool:
+    async def _send(self, is_demanded: bool) -> bool:
         """Exchange facts with the leader if that is due, and return whether the response calls for another round."""
         request, size = api.ExchangeFactsRequest(node=self._node), 0
         for name, report in self._reports.items():
@@ -235,7 +277,7 @@ class FactReporter:
             request.groups[-1].keys_version = self._keys[name].keys_version if name in self._keys else ""
         # Half of an interval is subtracted, because the checks do not fall exactly on the deadline.
         is_due = anyio.current_time() >= self._exchanged_at + EXCHANGE_SECONDS - CHECK_SECONDS / 2
-        if not request.groups or not (size or is_due):
+        if not request.groups or not (size or is_due or is_demanded):
             return False
         response = await self._exchange(request)
         self._exchanged_at, self._digest_key = anyio.current_time(), response.digest_key
@@ -245,7 +287,8 @@ class FactReporter:
                 self._sent.pop(keys.group, None)
             else:
                 self._keys[keys.group] = keys
-        return bool(response.groups)
+        # If its write conflicts with another, the leader stores the comparison only in the next exchange.
+        return bool(response.groups) or (is_demanded and size > 0)
 
 
 def _add_data(result: GroupResult, packages: _PackageAttributes) -> GroupResult:

@@ -1,6 +1,8 @@
 """Test that a Standby with another configuration is reported, and that a failover takes place in spite of it."""
 
 import json
+import os
+import subprocess
 from typing import Any
 
 import pytest
@@ -55,3 +57,24 @@ def test_difference_is_reported_but_does_not_prevent_failover() -> None:
         repair = "s/127.0.0.1/0.0.0.0/; s/second/first/"
         cluster.machine("n2").run("sed", "-i", repair, "/opt/shop/shop.conf")
         until(lambda: not differences(cluster), 60, "the repair to match the last facts of n1", every=1)
+
+
+def test_switchover_on_a_terminal_asks_about_a_change_at_once() -> None:
+    with lab_or_skip() as lab:
+        cluster = Cluster(lab)
+        cluster.start()
+        for node in ("n1", "n2"):
+            cluster.machine(node).run("sh", "-c", INSTALL, "install", "0.0.0.0", "secret")
+        cluster.apply(MANIFEST)
+        cluster.wait_redundant("shop")
+        cluster.wait(lambda s: "uncompared" not in group_of(s, "shop"), 60, "the end of the first comparison")
+
+        cluster.machine("n1").run("sed", "-i", "s/secret/changed/", "/opt/shop/shop.conf")
+        keyboard, terminal = os.openpty()
+        with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:
+            keys.write(b"n\n")
+            command = lab.client.command(*cluster.command("switchover", "shop"))
+            result = subprocess.run(command, stdin=stdin, capture_output=True, text=True, timeout=60, check=False)
+        assert (result.returncode, KEY in result.stderr) == (1, True), result.stderr
+        assert "has not finished" not in result.stderr
+        assert "report-facts" not in cluster.hasys("events") + cluster.hasys("events", "--history")

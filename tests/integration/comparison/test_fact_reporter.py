@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
+from typing import Any
+from unittest.mock import AsyncMock
 
+import anyio
 import pytest
 
 from hasys.api.schema import differences
@@ -14,10 +17,10 @@ from hasys.api.server import difference_updates
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.model.cluster_level import APPLICATIONS
+from hasys.model.errors import Unavailable
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
-from hasys.reconciler.monitoring import fact_reporter
-from hasys.reconciler.monitoring.fact_reporter import FactReporter
+from hasys.reconciler.monitoring.fact_reporter import CPU_SHARE, FactReporter
 from hasys.reconciler.monitoring.incomplete_checks import IncompleteChecks
 from hasys.util.worker import Worker
 from hasys.v1 import api_pb2 as api
@@ -32,6 +35,7 @@ UNIT = pb.Object(
         metadata=pb.Metadata(name="server", group="web"), spec=pb.SystemdUnitSpec(unit="app.service")
     )
 )
+CLUSTER = pb.Object(cluster={"metadata": {"name": "office"}, "status": {"level": APPLICATIONS}})
 
 
 @pytest.fixture
@@ -73,6 +77,30 @@ def make_reporter(root: Path, leader: Leader, *objects: pb.Object, node: str = "
     return FactReporter(node, cache, worker, leader.exchange, "groups", checks)
 
 
+@asynccontextmanager
+async def running(reporter: FactReporter) -> AsyncIterator[None]:
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(reporter.run)
+        yield
+        tasks.cancel_scope.cancel()
+
+
+def write_unit(root: Path, nice: int) -> None:
+    (root / "etc/systemd/system").mkdir(parents=True, exist_ok=True)
+    (root / "etc/systemd/system/app.service").write_text(f"[Service]\nNice={nice}\n")
+
+
+def make_next_call_expensive(monkeypatch: pytest.MonkeyPatch) -> None:
+    worker = _workers[-1]
+
+    async def run(*arguments: Any) -> Any:
+        monkeypatch.undo()
+        worker.cpu_seconds += 100
+        return await worker.run(*arguments)
+
+    monkeypatch.setattr(worker, "run", run)
+
+
 @pytest.mark.parametrize("objects", [(group(), vip()), (group("web", "n1"), UNIT), (group("web", "n2", "n3"), UNIT)])
 async def test_nothing_is_sent_if_there_is_nothing_to_compare(tmp_path: Path, objects: tuple[pb.Object, ...]) -> None:
     leader = Leader()
@@ -106,12 +134,10 @@ async def test_text_beyond_the_limit_is_reported_until_it_is_gone(tmp_path: Path
 
 async def test_collection_that_fails_with_an_error_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     leader = Leader()
-    reporter = make_reporter(tmp_path, leader, group(), UNIT)
-    monkeypatch.setattr(reporter, "_cache", Mock(stale=False, level=APPLICATIONS))
+    reporter = make_reporter(tmp_path, leader, CLUSTER, group(), UNIT)
     monkeypatch.setattr(reporter, "report", AsyncMock(side_effect=ValueError("a line of a secret file")))
-    monkeypatch.setattr(fact_reporter, "anyio", Mock(sleep=AsyncMock(side_effect=[None, EOFError])))
-    with pytest.raises(EOFError):
-        await reporter.run()
+    async with running(reporter):
+        assert [await reporter.report_now(True), await reporter.report_now(True)] == [False, False]
     assert leader.events == [("CheckIncomplete", english("comparison.stopped", cause="ValueError"))]
 
 
@@ -152,11 +178,62 @@ async def test_linked_unit_is_breaking_until_merged_or_skipped(
     web.group.metadata.labels["linked-units"], web.group.status.assignment.node = "db.service", "n1"
     web.group.spec.local_units.extend(skipped)
     database = pb.Object(systemd_unit={"metadata": {"name": "db", "group": owner}, "spec": {"unit": "db.service"}})
-    cluster = pb.Object(cluster={"metadata": {"name": "office"}, "status": {"level": APPLICATIONS}})
     for node in ("n1", "n2"):
         leader = Leader()
-        await make_reporter(tmp_path, leader, cluster, web, group("db", "n1", "n2"), UNIT, database, node=node).report()
+        await make_reporter(tmp_path, leader, CLUSTER, web, group("db", "n1", "n2"), UNIT, database, node=node).report()
         reports[node] = next(report for report in leader.reports if report.group == "web")
     difference_updates.update_differences(web.group, reports)
     messages = [item.message for item in differences.evaluate(web.group) if item.needs_attention]
     assert ["'hasys protect --group web --merge db'" in message for message in messages] == [True] * count
+
+
+@pytest.mark.parametrize(("was_idle", "is_noticed"), [(False, True), (True, False)])
+async def test_only_idle_work_can_delay_a_collection_by_more_than_a_minute(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, was_idle: bool, is_noticed: bool
+) -> None:
+    leader = Leader()
+    reporter = make_reporter(tmp_path, leader, group(), UNIT)
+    await reporter.report()
+    reporter._cpu_credit = 0.0
+    if not was_idle:
+        write_unit(tmp_path, 1)
+    make_next_call_expensive(monkeypatch)
+    await reporter.report()
+    reporter._cpu_credit += 60 * CPU_SHARE
+    count = len(leader.reports)
+    write_unit(tmp_path, 10)
+    await reporter.report()
+    assert len(leader.reports) == count + is_noticed
+
+
+async def test_request_reports_a_change_without_cpu_credit_and_costs_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leader = Leader()
+    reporter = make_reporter(tmp_path, leader, CLUSTER, group(), UNIT)
+    await reporter.report()
+    reporter._cpu_credit = -1.0
+    write_unit(tmp_path, 1)
+    make_next_call_expensive(monkeypatch)
+    async with running(reporter):
+        assert await reporter.report_now(True)
+    assert leader.reports[-1].facts["unit:app.service"].attributes["type"] == "loaded"
+    assert reporter._cpu_credit >= -1.0
+
+
+async def test_request_fetches_and_examines_the_keys_of_other_nodes(tmp_path: Path) -> None:
+    leader = Leader()
+    reporter = make_reporter(tmp_path, leader, CLUSTER, group(), UNIT)
+    await reporter.report()
+    leader.responses += [api.GroupKeys(group="web", keys=[f"file:/etc/{name}"], keys_version=name) for name in "ab"]
+    async with running(reporter):
+        assert await reporter.report_now(False)
+    assert "file:/etc/b" in leader.reports[-1].facts
+
+
+async def test_request_is_answered_if_there_is_no_leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    leader = Leader()
+    monkeypatch.setattr(leader, "exchange", AsyncMock(side_effect=Unavailable("no leader")))
+    reporter = make_reporter(tmp_path, leader, CLUSTER, group(), UNIT)
+    async with running(reporter):
+        assert not await reporter.report_now(True)

@@ -437,6 +437,22 @@ def test_walk_that_outlasts_a_pass_finishes_and_hides_no_other_program(
     assert (slow.summarize(small, ()), slow.is_unfinished) == (known, False)
 
 
+def test_requested_sweep_happens_once_and_may_take_another_pass(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tree, other = Tree(tmp_path, monkeypatch), str(write(tmp_path / "other", {"a.js": "1"}))
+    tree.summarize()
+    SoftwareDigests(tmp_path / "cache", lambda: tree.now).summarize(other, ())
+    tree.now = requested_at = tree.now + 1
+    tree.list_seconds, passes = digests.PASS_SECONDS, []
+    for _ in range(2):
+        tree.listed, current = [], SoftwareDigests(tmp_path / "cache", lambda: tree.now, (), requested_at)
+        for path in (str(tree.path), other):
+            current.summarize(path, ())
+        passes.append((str(tree.path) in tree.listed, other in tree.listed, current.is_unfinished))
+    assert passes == [(True, False, True), (False, True, False)]
+
+
 def test_pipes_loops_and_paths_that_leave_the_directory_are_not_followed(tmp_path: Path) -> None:
     record = "../secret.py,,\n/etc/passwd,,\nlink/secret.py,,\npipe.py,,\na.py,,\n"
     site = write(tmp_path, {"secret.py": "", "site/a.py": "", "site/a-1.dist-info/RECORD": record}) / "site"

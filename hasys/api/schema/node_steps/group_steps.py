@@ -1,4 +1,4 @@
-"""The steps on a whole group, which the agent carries out itself. The history shows them as a user's commands."""
+"""The steps on whole groups, which the agent carries out itself. The history shows most as a user's commands."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ _COMPARISON = InAgent(
     lambda _: msg("agent.verify_continues", "timed out; the comparison continues and reports differences as events"),
     kind="replicated_directory",
 )
+_REPORT = _COMPARISON._replace(kind="comparison")
 _REBUILD = InAgent(
     msg("replica_rebuild.finished", "rebuilt"),
     lambda _: msg("replica_rebuild.continues", "the rebuild has not finished yet; 'hasys status' shows its progress"),
@@ -60,6 +61,14 @@ _REPLICAS = plain_words(_write_rebuild, _read_rebuild)
 @step("directory compare *", WORDS, TEXT, in_agent=_COMPARISON, is_internal=False)
 def compare_directories(group: str) -> str:
     """Compare all replicas of the group's directories, and return a report. The step fails if they differ."""
+
+
+@step("node service report-facts", timeout=25.0, in_agent=_REPORT)
+def report_facts(rereads: bool) -> bool:
+    """Report for the comparison of nodes now, and return whether the leader has the complete facts.
+
+    With ``rereads``, everything is examined again, including each file of unpackaged software.
+    """
 
 
 @step("replica rebuild", _REPLICAS, in_agent=_REBUILD, is_internal=False)

@@ -18,6 +18,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.message_codes import ReasonKind
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.comparison import refresh_comparison
 from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.node_calls import reachable_servers
 from hasys.workflows.progress import Heartbeat
@@ -26,6 +27,8 @@ from hasys.workflows.progress import Heartbeat
 @multi_step(on_hangup="interrupt")
 def fix_differences(group: str, report: ProposalReport, yes: bool, dry_run: bool) -> None:
     """Show the plan for each Standby, and carry it out after a confirmation."""
+    refresh = partial(refresh_comparison, is_affected=lambda view: view.name == group, on_message=warn)
+    run_with_client(refresh)
     repairs = run_with_client(lambda cluster: _plan(cluster, group, report))
     for repair in repairs:
         for line in describe_plan(repair.plan, repair.needs.source):
@@ -46,6 +49,7 @@ def fix_differences(group: str, report: ProposalReport, yes: bool, dry_run: bool
         for repair in repairs:
             run_with_client(partial(_execute, repair=repair))
         print_message(msg("cli_diff.waiting", "waiting for the next comparison ..."))
+        run_with_client(refresh)
         run_with_client(lambda cluster: wait_for_comparison(cluster, group))
 
 
