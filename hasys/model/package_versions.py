@@ -22,6 +22,12 @@ def compare_versions(first: str, second: str, *, upstream_only: bool = False) ->
     return 0
 
 
+def first_revision(version: str) -> str:
+    """Return a version that precedes every revision of the same upstream version."""
+    epoch, upstream, _ = _split(version)
+    return f"{epoch}:{upstream}-~" if epoch else f"{upstream}-~"
+
+
 def _split(version: str) -> tuple[str, str, str]:
     """Return the epoch, the upstream version and the revision."""
     epoch, rest = version.split(":", 1) if ":" in version else ("", version)

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 import anyio
 from anyio import to_thread
 
+from hasys.api.schema.config_file_start_order import predecessors
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError
+from hasys.model.package_versions import compare_versions
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.upgrades import requests
 from hasys.reconciler.upgrades.requests import Outcome, Request
@@ -28,6 +30,8 @@ from hasys.v1 import objects_pb2 as pb
 log = logging.getLogger(__name__)
 
 MEASURE_TIMEOUT_SECONDS = 30.0
+RECORD_WAIT_SECONDS, RECORD_POLL_SECONDS = 60.0, 0.5
+"""How long a start waits for a record that cannot be read, and how often it tries."""
 PROGRESS_SECONDS = 3.0
 REPAIR_POLL_SECONDS = 2.0
 RESTART_SECONDS = 10.0
@@ -51,7 +55,7 @@ class _Start:
     """Whether a script has failed. Only another start repeats it."""
     refusal: str = ""
     refused_until: float = 0.0
-    confirmed: Mapping[str, str] = field(default_factory=dict)
+    confirmed: Mapping[str, str] | None = None
     watchers: dict[str, Callable[[str], None]] = field(default_factory=dict)
     """For each resource, the function that shows a script's problem in its condition."""
 
@@ -147,7 +151,8 @@ class PackageGate:
             return
         start = self._get_start(group, driver.context.instance.epoch)
         start.is_waiting = False  # The scripts may need this unit too.
-        if (gap := await self.measure(scope)) is None or not (gap.too_old or gap.ahead):
+        gap = await self.measure(scope) or await self._wait_for_record(driver, scope)
+        if gap is None or not (gap.too_old or gap.ahead):
             start.refusal = ""
             return
         async with start.lock:
@@ -155,6 +160,30 @@ class PackageGate:
             if gap.too_old or (gap.ahead and not start.is_pending):
                 await self._request_admission(driver, scope, start, gap)
                 start.is_pending = bool((await self.measure(scope) or gap).ahead)
+
+    async def _wait_for_record(self, driver: Driver, scope: Scope) -> Gap | None:
+        """The database with the record may still be starting. Return None if the unit must start without it."""
+        resources = self._cache.resources(scope.name)
+        if any(driver.context.instance.name in predecessors(name, resources) for name in scope.data_resources):
+            return None  # The data waits for this unit. check_running() follows up.
+        message = msg("upgrades.unreadable", "cannot read which package versions the data has been used with")
+        async with _showing_progress(driver, message):
+            with anyio.move_on_after(RECORD_WAIT_SECONDS):
+                while (gap := await self.measure(scope)) is None:  # noqa: ASYNC110
+                    await anyio.sleep(RECORD_POLL_SECONDS)
+                return gap
+        if names := _find_too_old(scope.group, self._config.name):
+            raise PermanentError(join_texts("; ", (message, self._describe_too_old(names))))
+        self.report("PackageUpdateFailed", scope.name, message)
+        return None
+
+    def _describe_too_old(self, names: Iterable[str]) -> str:
+        return msg(
+            "upgrades.older",
+            "{node} has an older version of {names} than the data needs; upgrade it",
+            node=self._config.name,
+            names=", ".join(list(names)[:4]),
+        )
 
     async def _request_admission(self, driver: Driver, scope: Scope, start: _Start, gap: Gap) -> None:
         if anyio.current_time() >= start.refused_until:
@@ -207,19 +236,23 @@ class PackageGate:
         return self._conclude(group, start, await self.request(Request(requests.MIGRATE, group)))
 
     async def check_running(self, scope: Scope) -> None:
-        """Run the scripts that the start has left, because the agent was restarted."""
+        """Begin the record, and make up for what the start has left, for example because the agent was restarted."""
         start = self._get_start(scope.name, scope.group.status.assignment.epoch)
         async with start.lock:
             if self._holds.age() is not None or (gap := await self._measure_running(scope)) is None:
                 return
             if start.has_failed:
-                if not gap.ahead:  # An administrator has finished or undone the upgrade.
+                if not (gap.ahead or gap.too_old):  # An administrator has finished or undone the upgrade.
                     self._conclude(scope.name, start, Outcome())
+            elif gap.too_old:
+                self._conclude(scope.name, start, Outcome(problem=self._describe_too_old(gap.too_old)))
             elif any(gap.installed[name].is_complete for name in gap.ahead):
                 await self._migrate(scope.name, start)
-            elif scope.group.status.phase == "Running" and gap.unproven not in ({}, start.confirmed):
-                start.confirmed = gap.unproven
-                await self.request(Request(requests.CONFIRM, scope.name, versions=gap.unproven))
+            else:
+                unproven = gap.unproven if scope.group.status.phase == "Running" else {}
+                if (unproven or not gap.is_recorded) and unproven != start.confirmed:
+                    start.confirmed = unproven
+                    await self.request(Request(requests.CONFIRM, scope.name, versions=unproven))
 
     async def wait_for_repair(self, driver: Driver) -> bool:
         group = driver.context.instance.group
@@ -274,6 +307,16 @@ class PackageGate:
                 driver.set_state(State.STARTING, message := self._describe_wait())
                 driver.report_progress(message)
                 await anyio.sleep(REPAIR_POLL_SECONDS)
+
+
+def _find_too_old(group: pb.Group, node: str) -> list[str]:
+    """Return the packages that were too old on the node when the former Active last reported its record."""
+    return [
+        item.key.removeprefix("package:")
+        for item in group.status.comparison.differences
+        if node in item.nodes and (version := item.nodes[node].attributes.get("version"))
+        if any(compare_versions(version, fact.attributes.get("minimum", version)) < 0 for fact in item.nodes.values())
+    ]
 
 
 @asynccontextmanager

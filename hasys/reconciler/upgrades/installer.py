@@ -15,7 +15,7 @@ from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE
 from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util import commands
 from hasys.util.files import PUBLIC_MODE, replace_file
-from hasys.util.install_hints import install_command
+from hasys.util.install_hints import ZYPPER, detect_package_manager, install_command
 
 LOCK_TIMEOUT_SECONDS = 600
 TAKEOVER_SCRIPT_SECONDS = 60
@@ -48,6 +48,8 @@ def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: 
     The caller checks the result, and restores the holds, because dpkg ends that of each package that it installs.
     """
     if not all(_NAME.fullmatch(name) and _VERSION.fullmatch(version) for name, version in versions.items()):
+        return
+    if detect_package_manager() == ZYPPER:
         return
     if not packages.uses_dpkg():
         unlock = ["--disableplugin=versionlock"] * overrides_holds

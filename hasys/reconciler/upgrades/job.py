@@ -175,6 +175,7 @@ class Job:
 
     def _confirm(self, tracker: Tracker) -> None:
         if tracker.scope.list_started_units(self._records):
+            tracker.observe(self._read_packages(tracker.scope), has_data=True)  # It may be the first record.
             tracker.confirm(self._request.versions)
 
     def _may_install(self, gap: Gap) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -31,12 +32,13 @@ from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.support.messages import has_message
+from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.anyio
 
 OWNERS = {"apache2", "php8.2-fpm", "mariadb-server"}
-OLD, NEW = DataVersion("1.0-1", "1.0-1", digest="a"), DataVersion("2.0-1", "2.0-1", minimum="2.0-1")
+OLD = DataVersion("1.0-1", "1.0-1", minimum="1.0-~", digest="a", proven="1.0-1")
+NEW = DataVersion("2.0-1", "2.0-1", minimum="2.0-1")
 
 
 @pytest.fixture(autouse=True)
@@ -65,6 +67,7 @@ class Gate(PackageGate):
         self.events: list[str] = []
         self.problem = ""
         self.loses_lock = False
+        self.readable_at = -math.inf
         self.group = pb.Group(metadata=pb.Metadata(name="app"))
         self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
         self.group.status.assignment.node, self.group.status.phase = active, "Running"
@@ -87,7 +90,9 @@ class Gate(PackageGate):
     def actions(self) -> list[str]:
         return [request.action for request in self.requests]
 
-    async def measure(self, scope: Scope, *, is_standby: bool = False) -> Gap:
+    async def measure(self, scope: Scope, *, is_standby: bool = False) -> Gap | None:
+        if anyio.current_time() < self.readable_at:
+            return None
         return Gap({"ledger": Installed(self.installed, self.installed)}, {"ledger": self.data})
 
     async def _run(self, config: object, request: Request) -> Outcome:
@@ -429,3 +434,35 @@ async def test_standby_with_an_abandoned_version_is_not_redundant_unless_that_is
         assert has_message((await compare(tmp_path, data, version))["n2"], "difference.abandoned")
     assert await compare(tmp_path, data, "2.0-1", is_accepted=True) == {}
     assert [await compare(tmp_path, data, version) for version in ("1.0-1", "1.0-2", "3.0-1")] == [{}] * 3
+
+
+async def test_active_begins_the_record_once(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", DataVersion("1.0-1", "1.0-1"))
+    await gate.follow(4 * VERSION_CHECK_SECONDS)
+    assert gate.actions == [requests.CONFIRM]
+
+
+async def test_unit_waits_for_the_database_that_has_the_record(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.readable_at, gate.problem = anyio.current_time() + 20, "too old"
+    with pytest.raises(PermanentError, match="too old"):
+        await gate.admit(unit("web"))
+
+
+async def test_unreadable_record_refuses_only_a_version_that_is_known_to_be_too_old(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.readable_at = math.inf
+    await gate.admit(unit("web"))
+    assert gate.events == ["PackageUpdateFailed"]
+    gate.differ({"version": "1.0-1"}, {"version": "2.0-1", "minimum": "2.0-1"})
+    with pytest.raises(PermanentError, match=pattern("upgrades.unreadable")):
+        await gate.admit(unit("web"))
+
+
+async def test_unit_that_starts_before_the_data_is_checked_afterwards(tmp_path: Path) -> None:
+    gate, problems = Gate(tmp_path, "1.0-1", NEW), list[str]()
+    gate.cache.resources("app")["data"].spec.after.append("web")
+    gate.readable_at = anyio.current_time() + 1
+    gate.watch(await gate.launch("web"), problems.append)
+    await gate.follow(3 * VERSION_CHECK_SECONDS)
+    assert (gate.actions, gate.events, len(problems)) == ([], ["PackageUpdateFailed"], 1)

@@ -23,6 +23,8 @@ class Scope:
     databases: tuple[DataComment, ...]
     addresses: tuple[str, ...] = ()
     """The virtual IPs and DNS names of the group."""
+    data_resources: tuple[str, ...] = ()
+    """The resources that have the record."""
 
     @property
     def name(self) -> str:
@@ -38,19 +40,20 @@ class Scope:
 
 
 def find_scope(node: str, group: pb.Group, resources: Iterable[Resource]) -> Scope | None:
-    units, mount_points, databases, addresses = {}, [], [], list[str]()
+    units, mount_points, databases, addresses = {}, {}, {}, list[str]()
     for resource in resources:
         if isinstance(resource, pb.SystemdUnit):
             units[resource.metadata.name] = resource.spec.unit
         elif mount_point := resource_kind(resource).mount_point:
-            mount_points.append(mount_point(resource))
+            mount_points[resource.metadata.name] = mount_point(resource)
         elif open_comment := implementation_of(resource).open_comment:
-            databases.append(open_comment(resource))
+            databases[resource.metadata.name] = open_comment(resource)
         elif claims := resource_kind(resource).claims:
             addresses += (value for field, value in claims(resource).items() if field in ("address", "name"))
     is_member = any(member.name == node for member in group.spec.nodes)
     if is_member and units and (mount_points or databases):
-        return Scope(group, units, tuple(sorted(mount_points)), tuple(databases), tuple(addresses))
+        paths, owners = tuple(sorted(mount_points.values())), tuple(mount_points or databases)
+        return Scope(group, units, paths, tuple(databases.values()), tuple(addresses), owners)
     return None
 
 

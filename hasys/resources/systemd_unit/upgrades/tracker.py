@@ -33,6 +33,11 @@ class Gap:
         }
 
     @property
+    def is_recorded(self) -> bool:
+        """Whether an Active has begun the record. The notes that a Standby makes by itself exclude no version."""
+        return bool(self.data) and all(self.data[name].minimum for name in self.installed)
+
+    @property
     def ahead(self) -> list[str]:
         """The packages whose script has yet to run on the data."""
         return [name for name, package in self.installed.items() if self.data[name].awaits(package.version)]
@@ -77,7 +82,7 @@ class Tracker:
         return {name: installed[name] for name in packages.find_packages(self.scope, installed, known)}
 
     def measure(self) -> Gap:
-        """This starts no program unless a package has changed on some node since the group was created."""
+        """This starts no program for a group without packages."""
         data = {**notes.read(self._data_dir, self.scope.uid).assumed, **record.read(self.scope).packages}
         installed = packages.read_installed(data)
         for name, package in installed.items():
@@ -111,6 +116,7 @@ class Tracker:
                 with self._editing(own) as data:
                     for name in installed.keys() & data.keys():
                         package, digest = installed[name], packages.digest_scripts(name, installed[name])
+                        data[name] = data[name].begin(package.version)
                         if own.is_on_data and name in lowered:
                             data[name] = data[name].lower(package.version, digest)
                         data[name] = data[name].pass_over(package, digest).meet(package.version, digest)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import cmp_to_key
 
-from hasys.model.package_versions import compare_versions
+from hasys.model.package_versions import compare_versions, first_revision
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +38,11 @@ class DataVersion:
     """The version from which an administrator has gone back, until the data meets a newer one than ``version``."""
     proven: str = ""
     """The version with which the group was last seen running after a possible migration."""
+
+    def begin(self, installed: str) -> DataVersion:
+        """Return the first state of a record. The data may have been migrated before it, by any upstream version."""
+        oldest = min(self.version, installed, key=cmp_to_key(compare_versions))
+        return self if self.minimum else replace(self, minimum=first_revision(oldest))
 
     def meet(self, version: str, digest: str) -> DataVersion:
         """Return the state once a version may touch the data.

@@ -306,3 +306,25 @@ def test_standby_keeps_a_version_that_an_administrator_wants_there(
         n2.create_group("1", status)
         n2.request(ADMIT)
     assert n2.package.split()[0] == "2.0-1"
+
+
+def test_data_excludes_older_versions_although_no_package_manager_has_run_on_the_active(
+    site: Site, nodes: tuple[Node, Node]
+) -> None:
+    """A replaced server gets the present version of the repository, with which the program migrates the data."""
+    n1, n2 = nodes
+    archive = site.publish("2.0-2")
+    n2.sh(f"mount -t tmpfs none /etc/dpkg; dpkg --purge ledger; dpkg -i {archive}")
+    assert n1.request(CONFIRM).problem == ""
+    assert (take_over(n1, n2), site.migrations) == ("", ["1.0-1"])
+    site.withdraw()
+    assert has_message(take_over(n2, n1), "upgrades.too_old")
+
+
+def test_first_record_excludes_older_upstream_versions_only(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    n1.sh(f"mount -t tmpfs none /etc/dpkg; dpkg -i {site.publish('2.0-2')}")
+    assert n1.request(CONFIRM).problem == ""
+    assert has_message(n2.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+    n2.sh(f"dpkg -i {site.publish('2.0-0~bpo1')}")
+    assert n2.request(ADMIT, may_install=False).problem == ""
