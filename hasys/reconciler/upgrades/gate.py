@@ -34,6 +34,8 @@ RECORD_WAIT_SECONDS, RECORD_POLL_SECONDS = 60.0, 0.5
 """How long a start waits for a record that cannot be read, and how often it tries."""
 PROGRESS_SECONDS = 3.0
 REPAIR_POLL_SECONDS = 2.0
+LOCK_WAIT_SECONDS = 600.0
+"""How long a start that needs a newer package waits for another package manager, before it is refused."""
 RESTART_SECONDS = 10.0
 """How often a unit that fails is restarted while its migration waits. It may have failed for another reason."""
 REFUSAL_SECONDS = 5.0
@@ -189,6 +191,8 @@ class PackageGate:
         if anyio.current_time() >= start.refused_until:
             # If the new version has failed elsewhere, this node has the only one that is known to work.
             may_install = not scope.group.status.failures.keys() - {self._config.name}
+            if gap.too_old and not requests.permission_file(self._config, scope.name).exists():
+                await self._wait_for_package_manager(driver, LOCK_WAIT_SECONDS)
             message = msg("upgrades.admitting", "bringing the packages and the data to the same version")
             async with _showing_progress(driver, message):
                 problem = (await self.request(Request(requests.ADMIT, scope.name, may_install))).problem
@@ -260,12 +264,16 @@ class PackageGate:
         if start is None or not start.refusal:
             return False
         while start.refusal and not permission.exists():
+            was_busy = self.find_package_manager()
             await anyio.sleep(REPAIR_POLL_SECONDS)
+            has_finished = was_busy and not self.find_package_manager()
             scope = self.find_scope(group)
             gap = await self.measure(scope) if scope and self._holds.age() is None else None
             if gap and not gap.too_old:
                 requests.refusal_file(self._config, group).unlink(missing_ok=True)
                 start.refusal = ""
+            elif has_finished:  # Its lock may have kept the job from installing.
+                break
         start.refused_until = 0.0
         return True
 

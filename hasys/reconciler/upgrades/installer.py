@@ -17,7 +17,8 @@ from hasys.util import commands
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.util.install_hints import ZYPPER, detect_package_manager, install_command
 
-LOCK_TIMEOUT_SECONDS = 600
+LOCK_TIMEOUT_SECONDS, TAKEOVER_LOCK_SECONDS = 600, 3
+"""Before a takeover's job, the agent waits for the lock, because it can tell the user what it waits for."""
 TAKEOVER_SCRIPT_SECONDS = 60
 """How long clients wait for a script that runs without the data."""
 _QUERY_TIMEOUT_SECONDS = 120.0
@@ -25,8 +26,7 @@ _INSTALLED_PRIORITY, _DEFAULT_PRIORITY = 100, 500
 """See apt_preferences(5)."""
 _APT = (
     "apt-get", "--yes", "--quiet", "-oAcquire::Retries=0", "-oAcquire::http::Timeout=15",
-    "-oAcquire::https::Timeout=15", f"-oDPkg::Lock::Timeout={LOCK_TIMEOUT_SECONDS}", "-oDpkg::Use-Pty=false",
-    "-oDpkg::Options::=--force-confold",
+    "-oAcquire::https::Timeout=15", "-oDpkg::Use-Pty=false", "-oDpkg::Options::=--force-confold",
 )  # fmt: skip
 _NAME, _VERSION = re.compile(r"[A-Za-z0-9][\w+.-]*"), re.compile(r"[0-9A-Za-z][\w+.:~^-]*")
 
@@ -58,6 +58,7 @@ def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: 
     extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
     command = [*_APT, "install", "--no-remove", "--only-upgrade", *["--allow-change-held-packages"] * overrides_holds]
     command += ["--allow-downgrades"] * is_downgrade
+    command.append(f"-oDPkg::Lock::Timeout={TAKEOVER_LOCK_SECONDS if is_takeover else LOCK_TIMEOUT_SECONDS}")
     if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
         _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
     if not _run(*command, *_select(versions), **extra):

@@ -466,3 +466,19 @@ async def test_unit_that_starts_before_the_data_is_checked_afterwards(tmp_path: 
     gate.watch(await gate.launch("web"), problems.append)
     await gate.follow(3 * VERSION_CHECK_SECONDS)
     assert (gate.actions, gate.events, len(problems)) == ([], ["PackageUpdateFailed"], 1)
+
+
+async def test_takeover_waits_once_for_apt_and_is_repeated_when_apt_has_finished(tmp_path: Path) -> None:
+    gate, db = Gate(tmp_path, "1.0-1", NEW), unit("db")
+    gate.problem = "too old"
+    async with anyio.create_task_group() as tasks:
+        with locking_dpkg(tmp_path) as pid:
+            with anyio.move_on_after(60):
+                await gate.admit(db)
+            assert (gate.actions, f"PID {pid}" in db.condition.message) == ([], True)
+            with anyio.fail_after(600 + 61), pytest.raises(PermanentError):
+                await gate.admit(db)
+            tasks.start_soon(gate.wait_for_repair, db)
+            await anyio.wait_all_tasks_blocked()
+        tasks.cancel_scope.deadline = anyio.current_time() + 60
+    assert not tasks.cancel_scope.cancelled_caught

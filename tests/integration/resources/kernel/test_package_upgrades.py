@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -328,3 +329,13 @@ def test_first_record_excludes_older_upstream_versions_only(site: Site, nodes: t
     assert has_message(n2.request(ADMIT, may_install=False).problem, "upgrades.too_old")
     n2.sh(f"dpkg -i {site.publish('2.0-0~bpo1')}")
     assert n2.request(ADMIT, may_install=False).problem == ""
+
+
+def test_job_of_a_takeover_leaves_the_wait_for_apt_to_the_agent(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    (apt := n2.root / "bin/apt-get").write_text(f'#!/bin/sh\necho "$@" >>{n2.root}/calls; exit 100\n')
+    apt.chmod(0o755)
+    assert has_message(n2.request(ADMIT).problem, "upgrades.too_old")
+    assert sum(map(int, re.findall(r"Lock::Timeout=(\d+)", (n2.root / "calls").read_text()))) in range(1, 30)
