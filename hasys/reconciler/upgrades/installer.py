@@ -10,7 +10,9 @@ from pathlib import Path
 from hasys.comparison.machine import Machine
 from hasys.comparison.packages import Package
 from hasys.comparison.pins import APT_PREFERENCES, SEPARATOR, describe_pins
-from hasys.resources.systemd_unit.upgrades import packages
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
+from hasys.resources.systemd_unit.upgrades import notes, packages
 from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE
 from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util import commands
@@ -110,7 +112,7 @@ def set_pins(name: str, pins: str, *, replaces: bool) -> bool:
     if not packages.uses_dpkg():
         is_cleared = not replaces or _run("dnf", "versionlock", "delete", name)
         return is_cleared and all(_run("dnf", "versionlock", "add", "--raw", "--", entry) for entry in entries)
-    file = Path(f"{APT_PREFERENCES}.d", f"hasys-{name.replace('+', '_')}.pref")  # apt ignores a name with a plus sign.
+    file = _pin_file(name)
     stanzas = (
         f"Explanation: Copied from the Active by hasys.\nPackage: {name}\nPin: {pin}\nPin-Priority: {priority}\n"
         for pin, _, priority in (entry.rpartition(" ") for entry in entries)
@@ -120,6 +122,29 @@ def set_pins(name: str, pins: str, *, replaces: bool) -> bool:
     else:
         file.unlink(missing_ok=True)
     return True
+
+
+def describe_copies(config: NodeConfig, group: str) -> list[str]:
+    """Name the holds and pins that a deleted group leaves. They stay, because the service may go on running here."""
+    found, removals = notes.find(config.data_dir, group), []
+    installed = packages.read_installed({name for own in found for name in (*own.copied_holds, *own.copied_pins)})
+    for name, package in installed.items():
+        if package.is_held and any(name in own.copied_holds for own in found):
+            removals.append(f"apt-mark unhold {name}")
+        if any(name in own.copied_pins for own in found) and read_pins(name, package):
+            removals.append(f"rm -f {_pin_file(name)}" if packages.uses_dpkg() else f"dnf versionlock delete {name}")
+    message = msg(
+        "upgrades.copies_stay",
+        "{node} keeps the holds and pins that hasys has copied from the Active, which prevent upgrades; to remove "
+        "them, run '{command}' there",
+        node=config.name,
+        command="; ".join(removals),
+    )
+    return [message] if removals else []
+
+
+def _pin_file(name: str) -> Path:
+    return Path(f"{APT_PREFERENCES}.d", f"hasys-{name.replace('+', '_')}.pref")  # apt ignores a name with a plus sign.
 
 
 def _select(versions: Mapping[str, str]) -> list[str]:

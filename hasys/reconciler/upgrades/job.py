@@ -306,6 +306,7 @@ class Job:
             if is_changed:
                 with notes.editing(self._config.data_dir, self._uid) as own:
                     own.copied_holds, own.copied_pins = tuple(sorted(holds)), tuple(sorted(pins))
+                    own.group = self._request.group
                 self.changes.append(
                     msg("upgrades.restricted", "{package} is now held and pinned as on the Active", package=name)
                 )

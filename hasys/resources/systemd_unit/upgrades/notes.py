@@ -33,12 +33,20 @@ class Notes:
     """The holds that an installation by hasys may have ended, until it has restored them."""
     copied_holds: tuple[str, ...] = ()
     copied_pins: tuple[str, ...] = ()
+    group: str = ""
+    """The name of the group for which those were copied. It finds them after the group has been deleted."""
 
 
 def read(data_dir: Path, uid: str) -> Notes:
     with suppress(records.Damaged):  # The record with the data has what safety depends on.
         return records.read(data_dir / _DIRECTORY / f"{uid}.json", dataclass_json.parser(Notes)) or Notes()
     return Notes()
+
+
+def find(data_dir: Path, group: str) -> list[Notes]:
+    """Return the notes of the present and former groups of this name for which holds or pins were copied."""
+    found = (read(data_dir, file.stem) for file in sorted((data_dir / _DIRECTORY).glob("*.json")))
+    return [notes for notes in found if notes.group == group]
 
 
 def read_signature(data_dir: Path, uid: str) -> object:

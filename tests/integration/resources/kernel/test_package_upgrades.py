@@ -5,7 +5,9 @@ from __future__ import annotations
 import fcntl
 import os
 import re
+import shlex
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -339,3 +341,21 @@ def test_job_of_a_takeover_leaves_the_wait_for_apt_to_the_agent(site: Site, node
     apt.chmod(0o755)
     assert has_message(n2.request(ADMIT).problem, "upgrades.too_old")
     assert sum(map(int, re.findall(r"Lock::Timeout=(\d+)", (n2.root / "calls").read_text()))) in range(1, 30)
+
+
+def test_unprotect_names_the_holds_and_pins_that_were_copied(nodes: tuple[Node, Node]) -> None:
+    n2 = nodes[1]
+    script = (
+        "from hasys.config.node_yaml_parser import load; from pathlib import Path; "
+        "from hasys.features.protect.steps.services import step_command as steps; "
+        "from hasys.api.schema.node_steps import service_steps; "
+        "from hasys.model.service_protection import Findings, Handback; steps.hand_back = lambda *_: Findings(); "
+        f"handlers = steps.get_handlers(load(Path('{n2.config.path}'))); request = Handback('app', 'n1', ()); "
+        "handlers[service_steps.save](request); print(*handlers[service_steps.hand_back](request).warnings)"
+    )
+    unprotect = shlex.join((sys.executable, "-c", script))
+    n2.request(RESTRICT, restrictions={"ledger": Restriction(True, "version 1.* 1001", "")})
+    output = n2.sh(unprotect)
+    assert has_message(output, "upgrades.copies_stay")
+    n2.sh(output.split("'")[1])
+    assert (n2.package, n2.sh(f"ls /etc/apt/preferences.d; {unprotect}").strip()) == ("1.0-1 install ok installed", "")

@@ -21,6 +21,7 @@ from hasys.features.protect.steps.services.takeover import read_socket_units, ta
 from hasys.model.service_protection import Findings, Handback, Prerequisites
 from hasys.node.programs import show_unit
 from hasys.node.step_runner import require_root
+from hasys.reconciler.upgrades.installer import describe_copies
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory
 
@@ -55,9 +56,12 @@ def get_handlers(config: NodeConfig) -> Handlers:
 
     def give_back(request: Handback) -> Findings:
         try:
-            return hand_back(request, node)
+            findings = hand_back(request, node)
         finally:  # The jobs must not stay off because a service fails to start.
             job_steps.release(config, request.group, None, request.holder)
+        is_deleted = _record_file(directory, request.group).exists()  # Otherwise only some units have left the group.
+        copies = describe_copies(config, request.group) if is_deleted else ()
+        return replace(findings, warnings=(*findings.warnings, *copies))
 
     return dict(
         (
