@@ -296,20 +296,24 @@ class Job:
         """Copy the holds and pins of the Active. Those that an administrator has set here are never changed."""
         for name, package in packages.read_installed(restrictions).items():
             wanted, own = restrictions[name], notes.read(self._config.data_dir, self._uid)
-            holds, pins, is_changed = set(own.copied_holds), set(own.copied_pins), False
-            if wanted.hold != package.is_held and (wanted.hold or name in holds):
+            sets_hold = wanted.hold != package.is_held and (wanted.hold or name in own.copied_holds)
+            if sets_hold:
                 _check_restricted(name, installer.set_hold(name, is_held=wanted.hold))
-                holds, is_changed = holds | {name} if wanted.hold else holds - {name}, True
-            if wanted.pins != wanted.own_pins and (name in pins or not wanted.own_pins):
+                self._note_copy("copied_holds", name, exists=wanted.hold)
+            sets_pins = wanted.pins != wanted.own_pins and (name in own.copied_pins or not wanted.own_pins)
+            if sets_pins:
                 _check_restricted(name, installer.set_pins(name, wanted.pins, replaces=bool(wanted.own_pins)))
-                pins, is_changed = pins | {name} if wanted.pins else pins - {name}, True
-            if is_changed:
-                with notes.editing(self._config.data_dir, self._uid) as own:
-                    own.copied_holds, own.copied_pins = tuple(sorted(holds)), tuple(sorted(pins))
-                    own.group = self._request.group
+                self._note_copy("copied_pins", name, exists=bool(wanted.pins))
+            if sets_hold or sets_pins:
                 self.changes.append(
                     msg("upgrades.restricted", "{package} is now held and pinned as on the Active", package=name)
                 )
+
+    def _note_copy(self, field: str, name: str, *, exists: bool) -> None:
+        with notes.editing(self._config.data_dir, self._uid) as own:
+            others = set(getattr(own, field)) - {name}
+            setattr(own, field, tuple(sorted(others | {name} if exists else others)))
+            own.group = self._request.group
 
     def _install(
         self, versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool = False

@@ -359,3 +359,10 @@ def test_unprotect_names_the_holds_and_pins_that_were_copied(nodes: tuple[Node, 
     assert has_message(output, "upgrades.copies_stay")
     n2.sh(output.split("'")[1])
     assert (n2.package, n2.sh(f"ls /etc/apt/preferences.d; {unprotect}").strip()) == ("1.0-1 install ok installed", "")
+
+
+def test_copied_hold_is_remembered_although_its_pins_have_failed(nodes: tuple[Node, Node]) -> None:
+    n2 = nodes[1]
+    assert n2.request(RESTRICT, restrictions={"ledger": Restriction(True, "not\nprintable", "")}).problem
+    n2.request(RESTRICT, restrictions={"ledger": Restriction(False, "", "")})
+    assert n2.package == "1.0-1 install ok installed"
