@@ -36,7 +36,8 @@ _NAME, _VERSION = re.compile(r"[A-Za-z0-9][\w+.-]*"), re.compile(r"[0-9A-Za-z][\
 def environment() -> dict[str, str]:
     """Return an environment in which packages ask nothing, and restart no other service."""
     quiet = {"DEBIAN_FRONTEND": "noninteractive", "UCF_FORCE_CONFFOLD": "1", "NEEDRESTART_SUSPEND": "1"}
-    return {**commands.untranslated_environment(), **quiet, "APT_LISTCHANGES_FRONTEND": "none"}
+    quiet |= {"APT_LISTCHANGES_FRONTEND": "none", "APT_LISTBUGS_FRONTEND": "none"}
+    return {**commands.untranslated_environment(), **quiet}
 
 
 def format_command(versions: Mapping[str, str]) -> str:

@@ -5,13 +5,12 @@ The archives are collected first. apt then runs without repositories, so it inst
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import shutil
 import tempfile
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 from hasys.comparison.packages import hash_file
@@ -23,6 +22,7 @@ from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings
 from hasys.util import commands
 from hasys.util.files import read_or_empty, replace_file
+from hasys.util.package_holds import find_frontend
 from hasys.util.waiting import wait_until
 
 LOCK_TIMEOUT_SECONDS = 900
@@ -140,18 +140,11 @@ def _pin(package: Package) -> str:
 
 def wait_for_lock(on_progress: Callable[[str], None]) -> None:
     """Wait until no other program installs packages. It would hold debconf's lock too, and may create accounts."""
-    if not _is_unlocked():
+    if find_frontend():
         reason = msg("preparation.dpkg_locked", "another program is installing packages")
         on_progress(msg("member_workflow.waiting", "waiting: {reason}", reason=reason))
-        if not wait_until(_is_unlocked, LOCK_TIMEOUT_SECONDS, 1.0):
+        if not wait_until(lambda: not find_frontend(), LOCK_TIMEOUT_SECONDS, 1.0):
             raise Refused(reason)
-
-
-def _is_unlocked() -> bool:
-    with suppress(BlockingIOError, PermissionError), (DPKG_DIR / "lock-frontend").open("a") as file:
-        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        return True
-    return False
 
 
 def install(packages: Sequence[Package], new: Collection[str], software: Software, directory: Path) -> bool:

@@ -11,7 +11,8 @@ from hasys.features.protect.steps.preparation.blueprint import Blueprint
 from hasys.features.protect.steps.preparation.inventory import Inventory
 from hasys.model.preparation import CRON_PLACEHOLDER
 from hasys.node.programs import CHANGE_TIMEOUT_SECONDS, systemctl
-from hasys.util import commands, systemd
+from hasys.reconciler.upgrades import installer
+from hasys.util import systemd
 from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
 
 MARKER_VARIABLE = "HASYS_PREPARATION"
@@ -24,16 +25,7 @@ _MACHINE_UNIT = re.compile(
 
 def quiet_environment() -> dict[str, str]:
     """Return an environment in which packages ask nothing, and in which systemctl ignores starts and stops."""
-    return {
-        **commands.untranslated_environment(),
-        MARKER_VARIABLE: "1",
-        "SYSTEMD_OFFLINE": "1",
-        "DEBIAN_FRONTEND": "noninteractive",
-        "UCF_FORCE_CONFFOLD": "1",
-        "NEEDRESTART_SUSPEND": "1",
-        "APT_LISTCHANGES_FRONTEND": "none",
-        "APT_LISTBUGS_FRONTEND": "none",
-    }
+    return {**installer.environment(), MARKER_VARIABLE: "1", "SYSTEMD_OFFLINE": "1"}
 
 
 def has_daemon(inventory: Inventory, name: str) -> bool:
