@@ -25,6 +25,7 @@ from hasys.resources.systemd_unit.upgrades import notes
 from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
 from hasys.util.package_holds import PackageHolds, find_frontend
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -170,10 +171,9 @@ class PackageGate:
             return None  # The data waits for this unit. check_running() follows up.
         message = msg("upgrades.unreadable", "cannot read which package versions the data has been used with")
         async with _showing_progress(driver, message):
-            with anyio.move_on_after(RECORD_WAIT_SECONDS):
-                while (gap := await self.measure(scope)) is None:  # noqa: ASYNC110
-                    await anyio.sleep(RECORD_POLL_SECONDS)
-                return gap
+            async for _ in Attempts(RECORD_WAIT_SECONDS, RECORD_POLL_SECONDS):
+                if gap := await self.measure(scope):
+                    return gap
         if names := _find_too_old(scope.group, self._config.name):
             raise PermanentError(join_texts("; ", (message, self._describe_too_old(names))))
         self.report("PackageUpdateFailed", scope.name, message)
@@ -310,11 +310,11 @@ class PackageGate:
         return concat(message, *(f" (PID {pid})" for pid in self.find_package_manager()[:1]))
 
     async def _wait_for_package_manager(self, driver: Driver, seconds: float) -> None:
-        with anyio.move_on_after(seconds):
-            while self.find_package_manager():
-                driver.set_state(State.STARTING, message := self._describe_wait())
-                driver.report_progress(message)
-                await anyio.sleep(REPAIR_POLL_SECONDS)
+        async for _ in Attempts(seconds, REPAIR_POLL_SECONDS):
+            if not self.find_package_manager():
+                return
+            driver.set_state(State.STARTING, message := self._describe_wait())
+            driver.report_progress(message)
 
 
 def _find_too_old(group: pb.Group, node: str) -> list[str]:
