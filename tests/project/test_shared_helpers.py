@@ -25,10 +25,10 @@ OWN_DEADLINES = {
     "portable/windows/services.py:_stop": "its layer is below hasys.util",
     "reconciler/network/connection_holds.py:drain": "its deadline must interrupt a scan",
     "resources/config_file/driver.py:_handle_next_edit": "it watches a file without a timeout",
+    "resources/disk_threads.py:run": "it needs a scope that shields it from cancellation",
     "resources/pooler/forwarding.py:_wait_for_promotion": "its interval changes during the wait",
     "resources/postgresql/handover/primary.py:run": _LASTING_STATE,
     "resources/postgresql/primary_connection_probe.py:wait_until_unreachable": _LASTING_STATE,
-    "resources/postgresql/threads.py:run": "it needs a scope that shields it from cancellation",
     "workflows/sites/switchover.py:_stop_groups_and_move_leadership": "its deadlines follow the limit of the stops",
 }
 OWN_RENAMES = {

@@ -7,12 +7,12 @@ from pathlib import Path
 import anyio
 
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, find_cluster
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig
-from hasys.resources.postgresql.threads import DiskThreadPool
 
 STOP_TIMEOUT_SECONDS = 60.0
 _CONFIG_DIR = Path("/run/hasys-postgresql")

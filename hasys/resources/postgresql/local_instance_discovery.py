@@ -15,11 +15,11 @@ from hasys.linux.procfs import read_value
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_endpoints import check_socket_directories, split_list
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import config_preservation, distribution_unit
 from hasys.resources.postgresql.distribution_unit import ServerUnit
 from hasys.resources.postgresql.program_directories import command_as_owner, find_bin_dir, program_version
-from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util import commands, name_service
 from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 

@@ -13,6 +13,7 @@ from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_endpoints import has_wildcard_for, listens_on
 from hasys.model.unsafe_postgresql_settings import ROLE_SETTINGS_QUERY, find_warnings
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.postgresql import debian_units
 from hasys.resources.postgresql.configuration import validation
 from hasys.resources.postgresql.configuration.local_files import Snapshot
@@ -22,7 +23,6 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.planned_restart import SERVING_STATES
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
-from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

@@ -9,6 +9,7 @@ from pathlib import Path
 import anyio
 
 from hasys.model.coded_messages import concat, msg
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
 from hasys.resources.postgresql.configuration import local_files, validation
@@ -17,7 +18,6 @@ from hasys.resources.postgresql.configuration.syntax import with_values
 from hasys.resources.postgresql.local_instance_discovery import find_directories
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import node_file_name
-from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util import name_service
 
 DIAGNOSIS_TIMEOUT_SECONDS = 3.0

@@ -21,6 +21,7 @@ import anyio
 
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import remote_primary_queries
 from hasys.resources.postgresql.configuration import installation, local_files, merging, validation
@@ -36,7 +37,6 @@ from hasys.resources.postgresql.configuration.sharing_state import SharingState,
 from hasys.resources.postgresql.configuration.syntax import with_values
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.sql_session import Session
-from hasys.resources.postgresql.threads import DiskThreadPool
 
 if TYPE_CHECKING:
     from hasys.resources.postgresql.replica_context import ReplicaContext

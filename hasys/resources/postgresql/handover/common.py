@@ -9,6 +9,7 @@ from pathlib import Path
 
 import anyio
 
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.postgresql import debian_units
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.configuration.syntax import with_values
@@ -16,7 +17,6 @@ from hasys.resources.postgresql.handover.state import Handover, read_handover
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.side_tasks import run_with_side_tasks
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
-from hasys.resources.postgresql.threads import DiskThreadPool
 
 POLL_SECONDS = 0.2
 """The interval between checks of a shared server."""

@@ -12,13 +12,13 @@ import anyio
 from hasys.conversion.records import replica_record_of
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.resources.deadline import DiskProbe, ProgressProbe, probe_counter
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.postgresql import config_preservation
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore.recovery import AUTO_CONF, CurrentHistory, Recovery, recovery_paths
 from hasys.resources.postgresql.restore.staging_area import StagingArea
-from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.v1 import objects_pb2 as pb
 
 

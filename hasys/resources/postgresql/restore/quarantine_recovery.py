@@ -14,6 +14,7 @@ from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.postgresql import control_data, data_copy_for_admin_inspection, divergence, partial_copy
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_setting
@@ -32,7 +33,6 @@ from hasys.resources.postgresql.restore.staging_area import StagingArea
 from hasys.resources.postgresql.restore.stamp import STAMP_NAME, read_wal_timeline
 from hasys.resources.postgresql.restore.wal_truncation import truncate_wal
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS, find_postmasters
-from hasys.resources.postgresql.threads import DiskThreadPool
 
 _NOT_DATA = ("postmaster.pid", "server.log", "pg_replslot/*", f".{STAMP_NAME}.copy", STAMP_NAME)
 """What belongs to the earlier life of the copy. A backup has no slots either."""

@@ -18,6 +18,7 @@ from hasys.model.message_codes import Code
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget, describe_skipped_repository
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data, data_directories
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
@@ -43,7 +44,6 @@ from hasys.resources.postgresql.restore.wal_inventory import (
 )
 from hasys.resources.postgresql.restore.wal_truncation import truncate_wal
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
-from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util import commands, name_service
 
 AUTO_CONF = "postgresql.auto.conf"

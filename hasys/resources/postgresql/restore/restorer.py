@@ -20,6 +20,7 @@ from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
 from hasys.model.postgresql_restore import COPY_TIMELINE_JUMP, RecoveryResult, RecoveryTarget, became_incomplete_error
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql.control_data import read_control, record_put_back
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState, update_record_with_retry
@@ -30,7 +31,6 @@ from hasys.resources.postgresql.restore.recovery import CurrentHistory, Recovery
 from hasys.resources.postgresql.restore.recovery_server import ReplayState
 from hasys.resources.postgresql.restore.staging_area import RestoreJournal, RestorePhase, StagingArea
 from hasys.resources.postgresql.restore.stamp import read_stamp, read_wal_timeline, write_stamp
-from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

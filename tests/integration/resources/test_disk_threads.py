@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
-from hasys.resources.postgresql import threads
-from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.resources import disk_threads
+from hasys.resources.disk_threads import DiskThreadPool
 
 pytestmark = pytest.mark.anyio
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.anyio
 @pytest.fixture
 def disk_responds(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     """Yield an event that simulates a disk, which hangs until the event is set."""
-    monkeypatch.setattr(threads, "CANCEL_GRACE_SECONDS", 0.02)
+    monkeypatch.setattr(disk_threads, "CANCEL_GRACE_SECONDS", 0.02)
     responds = threading.Event()
     yield responds
     responds.set()
@@ -33,7 +33,7 @@ async def test_call_on_hung_disk_is_cancellable_and_next_call_waits_for_it(
         done.append(label)
 
     with anyio.fail_after(5):
-        for _ in range(2 * threads.MAX_THREADS):
+        for _ in range(2 * disk_threads.MAX_THREADS):
             with anyio.move_on_after(0.01):
                 await pool.run(write, "first")
         await DiskThreadPool().run(done.append, "another copy")
