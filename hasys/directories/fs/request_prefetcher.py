@@ -71,13 +71,23 @@ class RequestPrefetcher:
     def handle(self, request: memoryview) -> None:
         """Pass a request to its handler, now or after a prefetch."""
         _, operation, _, _, _, _, client, _, _ = IN_HEADER.unpack_from(request)
-        if operation in _PREDICTED and client in self.warm_clients:
+        if operation == Op.LINK and (source := self._find_nameless_source(request)) is not None:
+            self._hard_links.start(source, self._continuation(request))
+        elif operation in _PREDICTED and client in self.warm_clients:
             blocks, started = prefetch.blocks_read(), time.monotonic()
             self._connection.dispatch(request)
             if (seconds := time.monotonic() - started) >= STALL_SECONDS and prefetch.blocks_read() != blocks:
                 self.on_stall(operation, client, seconds)
         elif operation not in _DEFERRABLE or not self.defer(request):
             self._connection.dispatch(request)
+
+    def _find_nameless_source(self, request: memoryview) -> Node | None:
+        """Return the file of a LINK if a name of it must be searched for first. The header names the directory."""
+        try:
+            source = self._context.node(protocol.UINT64.unpack_from(request, IN_HEADER.size)[0])
+        except OSError:  # The handler reports it.
+            return None
+        return source if self._hard_links.is_needed(source) else None
 
     def on_stall(self, operation: int, client: int, seconds: float) -> None:
         """Record that the request of a warm client has waited for the disk in the event loop."""

@@ -20,7 +20,7 @@ from hasys.directories.fs.directory_entry_requests import NamespaceHandlers
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import Node, Tree
 from hasys.directories.fuse.connection import FuseConnection
-from hasys.directories.fuse.protocol import IN_HEADER, OUT_HEADER, READ_IN, Op
+from hasys.directories.fuse.protocol import IN_HEADER, OUT_HEADER, READ_IN, UINT64, Op
 from tests.support.directories.manual_loop import ManualLoop
 
 pytestmark = pytest.mark.skipif(bool(native.DISABLED_REASON), reason=native.DISABLED_REASON)
@@ -93,6 +93,23 @@ def test_reply_reflects_a_change_after_the_prefetch(mount: Mount, tmp_path: Path
     mount.finish_prefetch()
     assert mount.reply_errno() == 0
     assert mount.tree.lookup(mount.sub, b"new")[0].lookups == 1
+
+
+@pytest.mark.parametrize("is_warm", [False, True])
+def test_link_waits_for_a_thread_to_find_a_name_of_its_file(mount: Mount, tmp_path: Path, is_warm: bool) -> None:
+    os.link(tmp_path / "sub/file", tmp_path / "known")
+    node, _ = mount.tree.lookup(mount.tree.root, b"known")
+    node.lookups += 1
+    mount.tree.open(node)
+    (tmp_path / "known").unlink()
+    mount.tree.record_name_removed(node, mount.tree.root, b"known", is_last=False)
+    names: list[bytes | None] = []
+    mount.connection.handlers[Op.LINK] = lambda *_: names.append(node.name)
+    mount.connection.prefetcher.warm_clients = {1} if is_warm else set()
+    mount.send(Op.LINK, mount.sub, UINT64.pack(node.inode) + b"new\0")
+    assert (node.name, names) == (b"", [])
+    mount.loop.readers.run()
+    assert names == [b"file"]
 
 
 def test_python_reports_the_error_of_a_deferred_request(mount: Mount) -> None:
