@@ -1,19 +1,30 @@
-"""Run calls that may block on a replica's disk, forever if the disk hangs.
+"""Run calls that may block on a user's disk or mount, forever if it hangs.
 
 These calls have their own threads, because the agent needs its small thread pool for the addresses of all groups.
+docs/development/decisions/0110-child-processes.md explains why they do not run in a child process.
 """
 
 from __future__ import annotations
 
+import errno
 import threading
 from collections.abc import Callable
+from pathlib import Path
 from typing import TypeVar, cast
+from weakref import WeakValueDictionary
 
 import anyio
 from anyio import to_thread
 
+from hasys.model.coded_messages import msg
+from hasys.resources.driver import TemporaryError
+
 MAX_THREADS = 4
-"""The number of threads per replica."""
+"""The number of threads per pool."""
+TIMEOUT_SECONDS = 10.0
+"""The time for reading a small file."""
+LONG_TIMEOUT_SECONDS = 45.0
+"""The time for a file among a service's data, whose disk may be busy or may be waiting for another node."""
 CANCEL_GRACE_SECONDS = 1.0
 """The time to wait for a cancelled call. It suffices if the disk responds."""
 POLL_SECONDS = 0.01
@@ -22,13 +33,29 @@ POLL_SECONDS = 0.01
 T = TypeVar("T")
 
 
+class AccessTimeout(TemporaryError, OSError):
+    """A file system has not responded in time. Like a failed system call, this is an ``OSError``."""
+
+    def __init__(self, path: Path | str) -> None:
+        super().__init__(msg("disk_threads.timeout", "access to {path} timed out; its disk may be hanging", path=path))
+        self.errno, self.strerror = errno.ETIMEDOUT, self.args[0]
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
 class DiskThreadPool:
-    """The thread pool of one replica."""
+    """The thread pool of one replica or one path."""
 
     def __init__(self) -> None:
         self._limiter = anyio.CapacityLimiter(MAX_THREADS)
-        self._abandoned: set[object] = set()
-        """The calls that were cancelled and have not returned yet."""
+        self._abandoned: dict[object, float] = {}
+        """The calls that were cancelled and have not returned yet, each with the time at which it began."""
+
+    @property
+    def blocked_since(self) -> float:
+        """The time since which new calls have to wait for an abandoned one, or else the present time."""
+        return min(self._abandoned.copy().values(), default=anyio.current_time())
 
     async def run(self, function: Callable[..., T], *arguments: object) -> T:
         """Call ``function`` in a thread.
@@ -38,7 +65,7 @@ class DiskThreadPool:
         """
         while self._abandoned:  # noqa: ASYNC110  # A thread cannot set an async event.
             await anyio.sleep(POLL_SECONDS)
-        call, lock = object(), threading.Lock()
+        call, lock, began_at = object(), threading.Lock(), anyio.current_time()
         started = finished = skipped = False
 
         def run_unless_skipped() -> T | None:
@@ -51,7 +78,7 @@ class DiskThreadPool:
                 return function(*arguments)
             finally:
                 finished = True
-                self._abandoned.discard(call)
+                self._abandoned.pop(call, None)
 
         try:
             return cast(T, await to_thread.run_sync(run_unless_skipped, abandon_on_cancel=True, limiter=self._limiter))
@@ -59,10 +86,26 @@ class DiskThreadPool:
             with lock:
                 skipped = not started
             if started:
-                self._abandoned.add(call)
+                self._abandoned[call] = began_at
                 with anyio.move_on_after(CANCEL_GRACE_SECONDS, shield=True):
                     while not finished:  # noqa: ASYNC110
                         await anyio.sleep(POLL_SECONDS / 10)
                 if finished:
-                    self._abandoned.discard(call)
+                    self._abandoned.pop(call, None)
             raise
+
+
+_pools: WeakValueDictionary[str, DiskThreadPool] = WeakValueDictionary()
+"""The pool of each path that is in use. A thread that hangs keeps its pool here, also beyond the life of its driver."""
+
+
+async def access(path: Path | str, function: Callable[..., T], *arguments: object, timeout: float | None = None) -> T:
+    """Call ``function``, which accesses ``path``, in a thread. Raise :class:`AccessTimeout` if it takes too long.
+
+    The timeout counts from the start of an earlier call that still hangs. Retries and stops therefore neither wait
+    again nor add threads.
+    """
+    pool = _pools.setdefault(str(path), DiskThreadPool())
+    with anyio.CancelScope(deadline=pool.blocked_since + (TIMEOUT_SECONDS if timeout is None else timeout)):
+        return await pool.run(function, *arguments)
+    raise AccessTimeout(path)

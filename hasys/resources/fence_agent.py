@@ -24,6 +24,7 @@ from hasys.model.log_format import escape_to_one_line
 from hasys.model.output_decoding import decode_output
 from hasys.model.text_file_decoding import decode
 from hasys.model.value_class import value_class
+from hasys.resources import disk_threads
 from hasys.util import async_commands, commands
 from hasys.util.async_commands import MAX_OUTPUT_BYTES
 from hasys.util.files import check_private, read_regular
@@ -53,10 +54,8 @@ async def fence(spec: pb.FencingSpec) -> str:
 
     Raise :class:`FenceFailed` with the last error if every attempt fails.
     """
-    program = find_agent(spec.agent)
-    options = dict(spec.options)
-    if spec.secret_file:
-        options |= await anyio.to_thread.run_sync(read_secrets, Path(spec.secret_file))
+    program, secrets = await load(spec.agent, spec.secret_file)
+    options = {**spec.options, **secrets}
     action = pb.FencingSpec.Action.Name(spec.action).lower()
     timeout = duration_field_seconds(spec, "timeout")
     error = ""
@@ -146,6 +145,16 @@ def _redact(text: bytes, options: dict[str, str]) -> bytes:
         if len(value) > 2 and any(keyword in name for keyword in ("passw", "secret", "token", "community")):
             text = text.replace(value.encode(), b"***").replace(value.encode("cp949", "replace"), b"***")
     return text
+
+
+async def load(agent: str, secret_file: str) -> tuple[str, dict[str, str]]:
+    """Return the path of the agent and its secret options. Raise :class:`FenceFailed`, also if a file hangs."""
+    try:
+        program = await disk_threads.access(agent, find_agent, agent)
+        await disk_threads.access(program, os.path.exists, program)  # Starting it would hang the event loop.
+        return program, await disk_threads.access(secret_file, read_secrets, Path(secret_file)) if secret_file else {}
+    except disk_threads.AccessTimeout as e:
+        raise FenceFailed(str(e)) from None
 
 
 def find_agent(agent: str) -> str:

@@ -10,7 +10,6 @@ import logging
 import os
 import re
 import time
-from pathlib import Path
 
 import anyio
 
@@ -18,7 +17,7 @@ from hasys.api.schema import fence_levels
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.value_class import value_class
-from hasys.resources import fence_agent
+from hasys.resources import disk_threads, fence_agent
 from hasys.resources.fence_agent import AgentResult, FenceFailed
 from hasys.v1 import objects_pb2 as pb
 
@@ -39,18 +38,15 @@ class Device:
     @classmethod
     async def load(cls, name: str, spec: pb.FencingDevice) -> Device:
         """Return the device, or raise :class:`FenceFailed` if this node cannot use it."""
-        options = dict(spec.options)
         try:
-            program = await anyio.to_thread.run_sync(fence_agent.find_agent, spec.agent)
-            if not await anyio.to_thread.run_sync(os.access, program, os.X_OK):
+            program, secrets = await fence_agent.load(spec.agent, spec.secret_file)
+            if not await disk_threads.access(program, os.access, program, os.X_OK):
                 raise FenceFailed(
                     msg("application.command_not_executable", "command {path} is not executable", path=program)
                 )
-            if spec.secret_file:
-                options |= await anyio.to_thread.run_sync(fence_agent.read_secrets, Path(spec.secret_file))
-        except FenceFailed as e:
+        except (FenceFailed, disk_threads.AccessTimeout) as e:
             raise FenceFailed(concat(name, ": ", str(e))) from None
-        return cls(name, program, options, seconds(spec.timeout))
+        return cls(name, program, {**spec.options, **secrets}, seconds(spec.timeout))
 
     async def run(self, action: str) -> AgentResult:
         """Run one action. An agent that cannot be started counts as failed."""

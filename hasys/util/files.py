@@ -26,6 +26,8 @@ PUBLIC_MODE = 0o644
 """The mode of a world-readable file."""
 MAX_TEXT_BYTES = 16 << 20
 """The size up to which a user's file is read, unless its reader has a lower limit."""
+MAX_NOTE_BYTES = 64 << 10
+"""The size up to which a PID file, a lock file or a similar note of an application is read."""
 _MAX_NAME_BYTES = 255
 
 
@@ -34,16 +36,24 @@ def read_regular(path: Path, max_bytes: int | None = MAX_TEXT_BYTES) -> bytes:
 
     A pipe would block, and merely opening a device can have effects. A link to /dev/null counts as an empty file.
     """
+    with open_regular(path) as file:
+        return (file.read() or b"") if max_bytes is None else read_limited(file, max_bytes)
+
+
+def open_regular(path: Path) -> BinaryIO:
+    """Open a file for reading. Raise ``OSError``, also if it is a pipe or a device."""
     check_regular(path)
-    with open(path, "rb", opener=_open_despite_lease) as file:
-        if max_bytes is None:
-            return file.read() or b""
-        content = bytearray()
-        while len(content) <= max_bytes:  # One call would allocate the whole limit, which the guard locks in memory.
-            if not (part := file.read(1 << 16)):
-                return bytes(content)
-            content += part
-    raise OSError(errno.EFBIG, msg("files.too_large", "larger than {limit} bytes", limit=max_bytes), str(path))
+    return open(path, "rb", opener=_open_despite_lease)
+
+
+def read_limited(file: BinaryIO, max_bytes: int) -> bytes:
+    """Return the rest of an open file. Raise ``OSError``, also if that is longer than ``max_bytes``."""
+    content = bytearray()
+    while len(content) <= max_bytes:  # One call would allocate the whole limit, which the guard locks in memory.
+        if not (part := file.read(1 << 16)):
+            return bytes(content)
+        content += part
+    raise OSError(errno.EFBIG, msg("files.too_large", "larger than {limit} bytes", limit=max_bytes), str(file.name))
 
 
 def check_regular(path: Path) -> None:
@@ -94,6 +104,11 @@ def read_or_empty(path: Path, max_bytes: int | None = None) -> bytes:
         return read_regular(path, max_bytes)
     except OSError:
         return b""
+
+
+def read_note(path: Path) -> str:
+    """Return the stripped text of a short file that an application has written, or "" if :func:`read_regular` fails."""
+    return read_or_empty(path, MAX_NOTE_BYTES).decode(errors="replace").strip()
 
 
 def read_untrusted(path: Path, max_bytes: int = -1) -> bytes:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 import pytest
 import trio
 from trio.testing import MockClock
 
+from hasys.resources import disk_threads
 from hasys.util import waiting
 
 __all__ = ["anyio_backend"]
@@ -24,4 +26,6 @@ class _TrioClock(waiting.Clock):
 @pytest.fixture
 def anyio_backend(monkeypatch: pytest.MonkeyPatch) -> tuple[str, dict[str, Any]]:
     monkeypatch.setattr(waiting, "clock", _TrioClock())
+    for name in ("TIMEOUT_SECONDS", "LONG_TIMEOUT_SECONDS"):  # The clock would jump to them while a thread runs.
+        monkeypatch.setattr(disk_threads, name, math.inf)
     return "trio", {"clock": MockClock(autojump_threshold=0)}

@@ -19,6 +19,7 @@ from anyio.abc import TaskGroup
 
 from hasys.linux import selinux
 from hasys.model.output_decoding import decode_output
+from hasys.util.files import open_regular
 
 RETAINED_BYTES = 64 * 1024
 """The amount of output that is kept when a file is truncated."""
@@ -170,7 +171,7 @@ def tail(path: Path, offset: int = 0) -> str:
     Data before ``offset`` is left out, unless the file has since been truncated to less than that.
     """
     try:
-        with path.open("rb") as f:
+        with open_regular(path) as f:
             end = f.seek(0, os.SEEK_END)
             f.seek(max(offset if offset <= end else 0, end - TAIL_BYTES))
             data = f.read(TAIL_BYTES)

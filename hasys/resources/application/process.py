@@ -93,7 +93,7 @@ async def validate_command(command: CommandSpec) -> Account:
         if time.monotonic() - min(_checks.get(key, {}).copy().values(), default=math.inf) > LOOKUP_TIMEOUT_SECONDS:
             raise TimeoutError  # Another thread would hang too.
         with anyio.fail_after(LOOKUP_TIMEOUT_SECONDS):
-            await to_thread.run_sync(check, abandon_on_cancel=True)
+            await to_thread.run_sync(check, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
     except TimeoutError:
         raise TemporaryError(
             msg(

@@ -14,17 +14,17 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import anyio
-from anyio import to_thread
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.config.state.quarantine import Origin, Quarantine
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.resources import disk_threads
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.config_file.content_encoding import to_file_bytes, to_stored_text
@@ -62,6 +62,7 @@ _NOT_STORED = msg(
 )
 
 SaveFile = Callable[[api_pb2.SaveFileRequest], Awaitable[None]]
+_Result = TypeVar("_Result")
 
 
 class ConfigFileDriver(Driver):
@@ -85,8 +86,6 @@ class ConfigFileDriver(Driver):
         self._quarantine = quarantine
         self._file = ManagedFile(spec.path, history=f"{cluster_generation}/{resource.metadata.uid}")
         self._signature: FileSignature | None = None
-        self._in_thread = partial(to_thread.run_sync, limiter=anyio.CapacityLimiter(1))
-        """A file on a mount that hangs must not use up the threads that the other drivers need."""
         self._is_watching = False
         """Whether the file has matched the store, so that any later difference is an edit."""
 
@@ -144,7 +143,7 @@ class ConfigFileDriver(Driver):
                     msg(
                         "config_file.no_initial_content",
                         "{path} does not exist on this node, so there is no initial content; set spec.content",
-                        path=self._file.path,
+                        path=self._spec.path,
                     )
                 )
             await self._save_to_store(snapshot.content)
@@ -179,14 +178,14 @@ class ConfigFileDriver(Driver):
                 msg(
                     "config_file.local_edit_backed_up",
                     "{path} was edited on this node; the edited version is saved as {backup}",
-                    path=self._file.path,
+                    path=self._spec.path,
                     backup=backup,
                 )
                 if backup_cause is _EDITED
                 else msg(
                     "config_file.backed_up",
                     "{path}: {cause}; the replaced version is saved as {backup}",
-                    path=self._file.path,
+                    path=self._spec.path,
                     cause=backup_cause,
                     backup=backup,
                 ),
@@ -212,7 +211,7 @@ class ConfigFileDriver(Driver):
         """Restore the previous content for all nodes. Raise ``HasysError`` if it could not be saved to the store."""
         ownership = await self._in_thread(desired_ownership, self._spec)
         await self._in_thread(lambda: self._file.write(previous, ownership, rejected=rejected))
-        self.context.record_event("ConfigFileRefused", concat(self._file.path, ": ", error))
+        self.context.record_event("ConfigFileRefused", concat(self._spec.path, ": ", error))
         await self._save_to_store(previous)
 
     async def _validate_and_save_edit(self, content: bytes) -> None:
@@ -223,7 +222,7 @@ class ConfigFileDriver(Driver):
 
     async def _save_to_store(self, content: bytes) -> None:
         """Save ``content`` to the store. Raise ``HasysError`` on failure."""
-        text, encoding = to_stored_text(str(self._file.path), content)
+        text, encoding = to_stored_text(self._spec.path, content)
         instance = self.context.instance
         await self._save(
             api_pb2.SaveFileRequest(
@@ -239,11 +238,14 @@ class ConfigFileDriver(Driver):
         ``retry`` means that the previous edit failed, so it is tried again after a delay even if the file is unchanged.
         """
         before, started_at = self._signature, anyio.current_time()
-        while before == self._signature or await self._read_signature() != self._signature:
-            await anyio.sleep(POLL_SECONDS)
-            self._signature = await self._read_signature()
-            if retry and anyio.current_time() >= started_at + RETRY_SECONDS:
-                break
+        try:
+            while before == self._signature or await self._read_signature() != self._signature:
+                await anyio.sleep(POLL_SECONDS)
+                self._signature = await self._read_signature()
+                if retry and anyio.current_time() >= started_at + RETRY_SECONDS:
+                    break
+        except disk_threads.AccessTimeout as e:
+            return str(e)
         try:
             snapshot = await self._read_file()
             if snapshot.content is None and (desired := self._desired_content()) is not None:
@@ -254,7 +256,7 @@ class ConfigFileDriver(Driver):
             return msg(
                 "config_file.edit_not_published",
                 "the edit of {path} exists only on this node: {error}",
-                path=self._file.path,
+                path=self._spec.path,
                 error=e,
             )
         return ""
@@ -268,8 +270,12 @@ class ConfigFileDriver(Driver):
         return await self._in_thread(self._file.read)
 
     async def _read_signature(self) -> FileSignature | None:
-        """Return the signature of the file. A thread reads it, so that a hung file system cannot stall other groups."""
         return await self._in_thread(self._file.read_stat_signature)
+
+    async def _in_thread(self, function: Callable[..., _Result], *arguments: object) -> _Result:
+        """Make a call that blocks. A hung file system must stall neither other groups nor the stop of this one."""
+        timeout = disk_threads.LONG_TIMEOUT_SECONDS
+        return await disk_threads.access(self._spec.path, function, *arguments, timeout=timeout)
 
     def _desired_content(self) -> bytes | None:
         return to_file_bytes(self._spec.content, self._spec.encoding) if self._spec.content else None

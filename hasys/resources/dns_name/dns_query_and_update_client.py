@@ -15,11 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from anyio import to_thread
-
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.log_format import escape_to_one_line
+from hasys.resources import disk_threads
 from hasys.util import async_commands, commands
 from hasys.util.files import check_private
 from hasys.util.install_hints import install_command
@@ -82,11 +81,11 @@ class DnsCredentials:
         """Raise :class:`DnsError` if a credential file is missing or exposed to other users."""
         for name in filter(None, (self.key, self.keytab)):
             try:
-                await to_thread.run_sync(check_private, Path(name))
+                await disk_threads.access(name, check_private, Path(name))
+            except (Refused, disk_threads.AccessTimeout) as e:
+                raise DnsError(str(e)) from None
             except OSError as e:
                 raise DnsError(f"{name}: {e.strerror}") from None
-            except Refused as e:
-                raise DnsError(str(e)) from None
 
     @property
     def environment(self) -> Mapping[str, str]:

@@ -20,6 +20,7 @@ from hasys.ocf import agents, secrets
 from hasys.ocf.environment import STATE_DIRECTORY, SYSTEM_PATH, action_environment, action_timeout
 from hasys.ocf.exit_codes import ACTIVE_CODES, describe_exit_code, exit_reason
 from hasys.ocf.metadata import AgentError, Metadata
+from hasys.resources import disk_threads
 from hasys.resources.application import output_files, process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec, Process
@@ -82,23 +83,27 @@ class ActionRunner:
         then neither fails a running service nor prevents its stop.
         """
         try:
-            return await to_thread.run_sync(self._load, needs_secrets, abandon_on_cancel=True)
+            metadata = await to_thread.run_sync(self._load, abandon_on_cancel=True)
         except AgentError as error:
             raise PermanentError(error.args[0]) from None
         except OSError as error:
             raise TemporaryError(f"{error.filename}: {error.strerror}") from None
-
-    def _load(self, needs_secrets: bool) -> Metadata:
-        spec = self.resource.spec
-        self.metadata = self.metadata or agents.load_metadata(spec.agent)
-        STATE_DIRECTORY.mkdir(mode=0o1755, exist_ok=True)
-        self._commands = _ensure_command_directory(self._paths)
+        file = self.resource.spec.secret_file
         try:
-            self.secrets = secrets.read_secret_file(spec.secret_file)
-        except AgentError:
+            self.secrets = await disk_threads.access(file, secrets.read_secret_file, file) if file else {}
+        except AgentError as error:
+            if needs_secrets:
+                raise PermanentError(error.args[0]) from None
+        except disk_threads.AccessTimeout:
             if needs_secrets:
                 raise
         self._masked = self._masked | set(self.secrets.values())
+        return metadata
+
+    def _load(self) -> Metadata:
+        self.metadata = self.metadata or agents.load_metadata(self.resource.spec.agent)
+        STATE_DIRECTORY.mkdir(mode=0o1755, exist_ok=True)
+        self._commands = _ensure_command_directory(self._paths)
         return self.metadata
 
     def redact(self, output: str) -> str:

@@ -10,6 +10,7 @@ import logging
 from contextlib import suppress
 from pathlib import Path
 
+import anyio
 from anyio import to_thread
 
 from hasys.config.state import quarantine
@@ -83,7 +84,9 @@ class DivergedData:
             if await self.is_at_risk():
                 term = self._first_safe_term
                 if self._waived_term != term:
-                    await to_thread.run_sync(self._copy_files, await self._service.load_parameters())
+                    parameters = await self._service.load_parameters()
+                    # The copy must end before the instance starts, and must not take one of the agent's threads.
+                    await to_thread.run_sync(self._copy_files, parameters, limiter=anyio.CapacityLimiter(1))
                 await self._write_note(f"kept {term}")
         except (HasysError, OSError) as error:
             raise self._hold(error) from None

@@ -8,12 +8,12 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from anyio import to_thread
-
 from hasys.api.schema.kinds.ocf_resource import is_standard_agent
 from hasys.model.coded_messages import program_output
 from hasys.ocf.environment import SYSTEM_PATH
+from hasys.resources import disk_threads, read_budget
 from hasys.resources.driver import TemporaryError
+from hasys.resources.read_budget import ReadBudget
 from hasys.util import async_commands
 from hasys.util.files import read_regular
 
@@ -29,9 +29,10 @@ def is_redis(agent: str) -> bool:
 
 async def query(parameters: Mapping[str, str], *command: str, timeout: float) -> str:
     """Return the response to a command. Connect as the resource agent does. Raise ``HasysError`` or ``OSError``."""
-    config = os.fsdecode(await to_thread.run_sync(read_regular, Path(parameters.get("config", ""))))
+    file = parameters.get("config", "")
+    lines = await disk_threads.access(file, _read_lines, file, ReadBudget())
     environment = {"PATH": SYSTEM_PATH}
-    if passwords := [value for name, _, value in _SETTING.findall(config) if name == "requirepass"]:
+    if passwords := [value for name, value in lines if name == "requirepass"]:
         environment["REDISCLI_AUTH"] = passwords[-1]
     socket = f"{parameters.get('rundir')}/{parameters.get('socket_name')}"
     argv = parameters.get("client_bin", "redis-cli"), "-s", socket, *command
@@ -40,7 +41,8 @@ async def query(parameters: Mapping[str, str], *command: str, timeout: float) ->
 
 async def save(parameters: Mapping[str, str]) -> None:
     """Make sure that the server's files have all of its data once it stops. Raise ``HasysError`` or ``OSError``."""
-    settings = await to_thread.run_sync(_read_settings, parameters.get("config", ""))
+    file = parameters.get("config", "")
+    settings = await disk_threads.access(file, _read_settings, file, ReadBudget())
     if settings.get("appendonly") != "yes":
         response = (await query(parameters, "save", timeout=SAVE_TIMEOUT_SECONDS)).strip()
         if response != "OK":
@@ -49,16 +51,25 @@ async def save(parameters: Mapping[str, str]) -> None:
 
 def list_data_files(parameters: Mapping[str, str]) -> dict[str, Path]:
     """Return the existing snapshot and append-only files by name. This blocks, and raises ``OSError``."""
-    settings = _DATA_FILES | _read_settings(parameters.get("config", ""))
+    settings = _DATA_FILES | _read_settings(parameters.get("config", ""), ReadBudget())
     directory = Path(parameters.get("rundir", ""), settings.get("dir", ""))  # The agent starts the server in rundir.
     return {path.name: path.resolve() for name in _DATA_FILES if (path := directory / settings[name]).exists()}
 
 
-def _read_settings(file: str, depth: int = 0) -> dict[str, str]:
+def _read_lines(file: str, budget: ReadBudget) -> list[tuple[str, str]]:
+    """Return the name and the value of each setting in one file."""
+    text = os.fsdecode(read_regular(Path(file), read_budget.MAX_BYTES))
+    budget.spend_on_text(Path(file), text)
+    return [(match[1], match[3]) for match in _SETTING.finditer(text)]
+
+
+def _read_settings(file: str, budget: ReadBudget, depth: int = 0) -> dict[str, str]:
     settings: dict[str, str] = {}
-    for name, _, value in _SETTING.findall(os.fsdecode(read_regular(Path(file)))):
+    for name, value in _read_lines(file, budget):
         settings[name.lower()] = value
         if name.lower() == "include" and depth < _MAX_INCLUDE_DEPTH:
-            for included in sorted(glob.glob(value)):
-                settings |= _read_settings(included, depth + 1)
+            files = sorted(glob.glob(value)) if "\0" not in value else []
+            budget.spend(Path(file), includes=len(files) or 1)
+            for included in files:
+                settings |= _read_settings(included, budget, depth + 1)
     return settings

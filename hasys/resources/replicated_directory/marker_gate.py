@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from anyio import to_thread
-
 from hasys.directories.control_protocol import Directory
 from hasys.model.data_restore import partly_restored_message
 from hasys.model.errors import Refused
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.replicated_directory.restore_marker import read_marker
 
 
@@ -30,7 +29,7 @@ class MarkerGate:
     ) -> None:
         for directory in directories:
             try:
-                marker = await to_thread.run_sync(read_marker, directory.path, abandon_on_cancel=True)
+                marker = await DiskThreadPool().run(read_marker, directory.path)
             except OSError as error:
                 raise Refused(str(error)) from None
             if marker is not None and marker.is_unfinished:

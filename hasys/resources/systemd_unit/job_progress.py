@@ -10,17 +10,18 @@ import math
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from pathlib import Path
 
 import anyio
-from anyio import to_thread
 
-from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import join_texts, msg, program_output
 from hasys.model.unit_status import TRANSITION_STATES, UnitStatus
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.deadline import Deadline, DiskProbe
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import TemporaryError
 from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS
+from hasys.util.files import read_note
 
 TIMEOUT_MARGIN_SECONDS = 5.0
 """The amount by which systemd's timeouts exceed those of the manifest, so that hasys times out first."""
@@ -52,7 +53,7 @@ async def is_recovering(status: UnitStatus) -> bool:
     """Return whether PostgreSQL still recovers. Debian's unit counts as started after a minute in any case."""
     if find_database(status) != "postgresql" or not status["MainPID"]:
         return False
-    text = await to_thread.run_sync(read_value, f"/proc/{status['MainPID']}/cwd/postmaster.pid", abandon_on_cancel=True)
+    text = await DiskThreadPool().run(read_note, Path(f"/proc/{status['MainPID']}/cwd/postmaster.pid"))
     return text.split("\n")[7:8] == ["starting"]
 
 
