@@ -452,5 +452,6 @@ TARGETS = {
     "start-lines": FuzzTarget(text_targets.start_scripts, lambda: text_targets.JOBS),
     "programs": FuzzTarget(text_targets.unpackaged_programs, lambda: text_targets.PROGRAMS),
     "settings": FuzzTarget(text_targets.application_settings, lambda: text_targets.SETTINGS),
+    "includes": FuzzTarget(text_targets.database_settings, lambda: text_targets.INCLUDES),
 }
 """The targets, keyed by the name that ``make fuzz`` accepts."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from contextlib import chdir, suppress
+from pathlib import Path
 
 from hasys.comparison import config_text, local_servers, pins, script_text, user_lookup
 from hasys.comparison.examination import References
@@ -15,8 +17,12 @@ from hasys.features.protect.steps.services import path_selection, service_links,
 from hasys.features.protect.steps.services.generated import restart_loops, start_lines
 from hasys.model.crontab import Crontab
 from hasys.model.service_protection import Listener
-from hasys.resources.postgresql import environment_file
-from hasys.resources.postgresql.configuration import syntax
+from hasys.model.unit_status import UnitStatus
+from hasys.resources.ocf_promotable import redis
+from hasys.resources.postgresql import distribution_unit, environment_file
+from hasys.resources.postgresql.atomic_file_io import with_blocks_of
+from hasys.resources.postgresql.configuration import file_set, merging, syntax
+from hasys.resources.read_budget import MAX_LINES
 from hasys.resources.scheduled_jobs import templates
 from tests.fuzz import scratch
 from tests.integration.comparison.machines import Node
@@ -36,6 +42,11 @@ SETTINGS = [
     b"# hasys begins\nport = 1\n# hasys ends\ndata = '/srv/a b\\101' # x\nhost all @admins 192.0.2.1/32 trust\n",
     b'<!-- x --><title>Shop 1</title>\n<db host="localhost" port="3306" url="mysql:///run/a.sock"/>\n',
     b'[mqtt]\nhost = localhost\nurl: ldap://a:b@[::1]/\n[{"hostname":"127.0.0.1","tls":{},"port":"8086"}]\n',
+]
+INCLUDES = [
+    b"port = 1\ninclude_dir 'conf.d'\ninclude '../a.conf'\ninclude_if_exists = '/etc/a\\0'\ninclude_dir '.'\n",
+    b'local all @admins,@conf.d/a.conf peer # x\ninclude_dir "conf.d"\n',
+    b'dir "a b"\ninclude *.conf\nrequirepass x\nappendonly yes\nPGDATA="/srv/a b" # x\n',
 ]
 PROGRAMS = [
     b"/usr/bin/env PATH=/opt/a/bin:. nice -n 5 python3 -m a.b -cp lib/*:../a.jar main.js 'x y'",
@@ -101,6 +112,26 @@ def application_settings(data: bytes) -> None:
         list(local_servers.find_endpoints(line))
         syntax.parse_assignment(line)
         syntax.find_rule_includes(line)
+
+
+def database_settings(data: bytes) -> None:
+    """Use the input as each configuration file of PostgreSQL and Redis, so that the files include each other."""
+    text, names = os.fsdecode(data), (file_set.MAIN, file_set.AUTO, file_set.HBA, file_set.IDENT)
+    layout = file_set.Layout({name: Path("/etc/pg", name) for name in names})
+    files = dict.fromkeys(
+        (*names, "admins", "a.conf", "conf.d/a.conf"), file_set.ConfigFile(file_set.FileKind.SETTINGS, text)
+    )
+    own = file_set.collect(layout, file_set.MemorySource(files))
+    assert len(own.lines) <= MAX_LINES
+    merging.describe_changes(layout, files, merging.merge(layout, files, own, ("port",)).file_set.files)
+    with_blocks_of(text, text)
+    scratch.path("redis").mkdir(exist_ok=True)
+    (file := scratch.path("redis/redis.conf")).write_bytes(
+        data.replace(b"/", b"")
+    )  # No include may leave the directory.
+    distribution_unit.read_environment(UnitStatus({"EnvironmentFiles": f"{file} (ignore_errors=no)"}))
+    with chdir(file.parent), suppress(OSError):
+        redis.list_data_files({"config": str(file)})
 
 
 def unpackaged_programs(data: bytes) -> None:

@@ -20,14 +20,17 @@ _MAX_SCRIPT_BYTES = 1 << 16
 def withhold_own_command(context: ReplicaContext) -> bool:
     """Return whether the command must not run, and note the stanza for the report. This blocks."""
     foreign = context.stanza_ownership.list_foreign_stanzas(context.get_spec().read_only_stanzas)
-    command = take_snapshot(context.settings).values.get("archive_command", "") if foreign else ""
-    context.backups.withheld_stanza = min(find_stanzas(command) & foreign, default="")
+    # A command in a file that cannot be read may name any of these stanzas.
+    if foreign and not (snapshot := take_snapshot(context.settings)).file_set.error:
+        foreign &= find_stanzas(snapshot.values.get("archive_command", ""))
+    context.backups.withheld_stanza = min(foreign, default="")
     return bool(context.backups.withheld_stanza)
 
 
 def find_stanzas(command: str) -> set[str]:
     """Return the stanzas that a command names, also in the scripts that it calls by their paths."""
-    return {name for code in (command, *map(_read_script, _PATH.findall(command))) for name in _STANZA.findall(code)}
+    scripts = map(_read_script, set(_PATH.findall(command)))
+    return {*_STANZA.findall(command), *(name for script in scripts for name in _STANZA.findall(script))}
 
 
 def _read_script(path: str) -> str:

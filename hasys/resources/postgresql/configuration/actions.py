@@ -142,6 +142,8 @@ async def _write_checked_values(context: ReplicaContext, changes: Mapping[str, s
         _check_is_changeable(context, name, value, forced, node_only=node_only)
     snapshot = await sharing.read_files()
     file_set, node_text = snapshot.file_set, snapshot.node_text
+    if file_set.error:  # The file that is about to be replaced may be the one that was not read.
+        raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=file_set.error))
     for name in (name for name, value in changes.items() if value is None and name not in snapshot.values):
         if "." not in name and not await context.cluster.threads.run(validation.is_parameter, settings, name):
             raise Refused(_invalid_name_message(name))

@@ -44,9 +44,13 @@ def install(
     """
     snapshot, layout = local_files.take_snapshot(settings), local_files.layout_of(settings)
     own, masked = snapshot.file_set, {*settings.forced_names(), *snapshot.node_overrides}
+    if own.error:  # A file that was not read would be replaced without a copy in the quarantine.
+        raise PermanentError(own.error)
     if MAIN not in own.files:  # Without it, the node's own paths and addresses would be lost.
         raise PermanentError(msg("postgresql_config.unreadable", "cannot read {path}", path=layout.path_of(MAIN)))
     merged = merging.merge(layout, publication.files, own, masked)
+    if merged.file_set.error:
+        raise PermanentError(merged.file_set.error)
     new_state = SharingState(publication, hidden_settings(publication, snapshot))
     files = merged.file_set.files
     if not merged.removed and _texts(files) == _texts(own.files):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -25,17 +25,19 @@ from hasys.resources.postgresql.configuration.file_set import (
     FileSet,
     Layout,
     collect,
+    read_settings_file,
 )
 from hasys.resources.postgresql.configuration.merging import MergeResult
 from hasys.resources.postgresql.configuration.syntax import last_values, split_lines
 from hasys.resources.postgresql.settings import ManagedConfig
+from hasys.resources.read_budget import MAX_BYTES
 from hasys.util import name_service
-from hasys.util.files import sync_directory
-
-MAX_FILE_BYTES = 4 << 20
+from hasys.util.files import open_regular, read_limited, sync_directory
 
 Stamp = tuple[int, ...] | None
 """The metadata of a file that changes with its content, or None if the file is missing."""
+Announce = Callable[[Path], object]
+"""A function that receives each path before it is accessed, so that the caller can name the one that hangs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,19 +49,13 @@ class Snapshot:
     """The content of the file with this node's own overrides."""
     stamps: dict[Path, Stamp]
     """The state of every path on which the snapshot depends."""
+    node_overrides: dict[str, str]
+    values: dict[str, str]
+    """The values that the user's files give to the server."""
 
-    @property
-    def node_overrides(self) -> dict[str, str]:
-        return last_values(split_lines(self.node_text))
-
-    @property
-    def values(self) -> dict[str, str]:
-        """The values that the user's files give to the server."""
-        return last_values(effective_lines(self.file_set, self.node_text))
-
-    def is_current(self) -> bool:
+    def is_current(self, announce: Announce = id) -> bool:
         """Return whether no file has changed since the snapshot was taken."""
-        return all(_stamp(path) == stamp for path, stamp in self.stamps.items())
+        return all(_stamp(path, announce) == stamp for path, stamp in self.stamps.items())
 
 
 def effective_lines(file_set: FileSet, node_text: str) -> list[str]:
@@ -73,17 +69,21 @@ def layout_of(settings: ManagedConfig) -> Layout:
     return Layout(top_level, (settings.persistent_file, settings.node_file))
 
 
-def take_snapshot(settings: ManagedConfig) -> Snapshot:
-    source = DiskSource(settings)
-    file_set, node_file = collect(source.layout, source), source.read(settings.node_file.name, FileKind.SETTINGS)
-    stamps = source.stamps | {path: _stamp(path) for path in file_set.external}
-    return Snapshot(file_set, node_file.text if node_file is not None else "", stamps)
+def take_snapshot(settings: ManagedConfig, announce: Announce = id) -> Snapshot:
+    source = DiskSource(settings, announce)
+    file_set = collect(source.layout, source)
+    node_file = read_settings_file(source.layout, source, settings.node_file.name, file_set)
+    node_text = node_file.text if node_file is not None else ""
+    stamps = source.stamps | {path: _stamp(path, announce) for path in file_set.external}
+    overrides, values = last_values(split_lines(node_text)), last_values(effective_lines(file_set, node_text))
+    return Snapshot(file_set, node_text, stamps, overrides, values)
 
 
-def _stamp(path: Path) -> Stamp:
+def _stamp(path: Path, announce: Announce) -> Stamp:
+    announce(path)
     try:
         status = path.stat()
-    except OSError:
+    except (OSError, ValueError):  # An include may contain a null character.
         return None
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
@@ -91,21 +91,21 @@ def _stamp(path: Path) -> Stamp:
 class DiskSource:
     """Reads this node's files without the lines that hasys has added, and records the state of each path."""
 
-    def __init__(self, settings: ManagedConfig) -> None:
-        self._settings, self.layout = settings, layout_of(settings)
+    def __init__(self, settings: ManagedConfig, announce: Announce = id) -> None:
+        self._settings, self.layout, self._announce = settings, layout_of(settings), announce
         self._account = name_service.find_user(settings.cluster.user)
         self.stamps: dict[Path, Stamp] = {}
 
     def read(self, name: str, kind: FileKind) -> ConfigFile | None:
         path = self.layout.path_of(name)
-        self.stamps[path] = _stamp(path)
+        self.stamps[path] = _stamp(path, self._announce)
         try:
-            with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+            with open_regular(path) as file:
                 status = os.fstat(file.fileno())
-                if not (stat.S_ISREG(status.st_mode) and self._may_read(status)) or status.st_size > MAX_FILE_BYTES:
+                if not (stat.S_ISREG(status.st_mode) and self._may_read(status)):  # It may be a link to /dev/null.
                     return None
-                text = file.read().decode("utf-8", "surrogateescape").replace("\r\n", "\n")
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+                text = read_limited(file, MAX_BYTES).decode("utf-8", "surrogateescape").replace("\r\n", "\n")
+        except (FileNotFoundError, NotADirectoryError, PermissionError, ValueError):
             return None
         text = self._settings.without_managed_lines(text)
         return ConfigFile(kind, text, status.st_mode & 0o666, status.st_uid == 0, status.st_gid == 0)
@@ -118,10 +118,10 @@ class DiskSource:
 
     def list_directory(self, name: str) -> Sequence[str] | None:
         path = self.layout.path_of(name)
-        self.stamps[path] = _stamp(path)
+        self.stamps[path] = _stamp(path, self._announce)
         try:
-            return [entry.name for entry in os.scandir(path) if not entry.is_dir()]
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+            return [entry for entry in os.listdir(path) if not os.path.isdir(path / entry)]
+        except (FileNotFoundError, NotADirectoryError, PermissionError, ValueError):
             return None
 
 

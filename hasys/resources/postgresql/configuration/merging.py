@@ -97,6 +97,8 @@ def merge(layout: Layout, shared: Files, own: FileSet, masked: Collection[str]) 
         name: _with_node_lines(replace(file, text=""), file) for name, file in own.files.items() if name not in shared
     }
     result = collect(layout, MemorySource(files | leftovers))
+    if result.error:
+        return MergeResult(result, [])
     removed = [name for name, file in leftovers.items() if name in result.files and not file.text and name != AUTO]
     files = {name: file for name, file in result.files.items() if name not in removed}
     # The primary's files may no longer include the file that held a node's setting, or may override that setting.

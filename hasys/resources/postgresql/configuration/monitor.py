@@ -13,7 +13,7 @@ from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_endpoints import has_wildcard_for, listens_on
 from hasys.model.unsafe_postgresql_settings import ROLE_SETTINGS_QUERY, find_warnings
-from hasys.resources.disk_threads import DiskThreadPool
+from hasys.resources.disk_threads import AccessTimeout, DiskThreadPool
 from hasys.resources.postgresql import debian_units
 from hasys.resources.postgresql.configuration import validation
 from hasys.resources.postgresql.configuration.local_files import Snapshot
@@ -59,7 +59,14 @@ async def monitor_configuration(context: ReplicaContext, get_primary: Callable[[
             elif context.status.state is ReplicaState.PRIMARY or not await is_standby(session):
                 await sharing.publish(session)
             sharing.report_end_of_refusal()
-            current = await sharing.read_files(), sharing.revision, sharing.error
+            try:
+                current = await sharing.read_files(), sharing.revision, sharing.error
+            except AccessTimeout as e:
+                context.details.set(
+                    _PART, _to_details(context, pb.PostgreSQLConfig(), () if sharing.error else [str(e)])
+                )
+                reported = None
+                continue
             if current != reported or anyio.current_time() >= report_at:
                 await report_configuration(context, session)
                 reported, report_at = current, anyio.current_time() + REPORT_SECONDS
@@ -94,6 +101,8 @@ async def report_configuration(context: ReplicaContext, session: Session) -> Non
     is_primary = context.status.state is ReplicaState.PRIMARY
     roles = [row[0] for row in await session.query(ROLE_SETTINGS_QUERY)] if is_primary else []
     warnings = list(find_warnings(snapshot.values, roles))
+    if snapshot.file_set.error and not sharing.error:
+        warnings.append(snapshot.file_set.error)
     if await session.query_value(_IS_FULL_QUERY):
         warnings.append(
             msg(

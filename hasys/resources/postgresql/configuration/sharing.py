@@ -15,17 +15,27 @@ import logging
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import anyio
 
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
+from hasys.resources import disk_threads
 from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import remote_primary_queries
 from hasys.resources.postgresql.configuration import installation, local_files, merging, validation
-from hasys.resources.postgresql.configuration.file_set import AUTO, MAIN, ConfigFile, FileKind, MemorySource, collect
+from hasys.resources.postgresql.configuration.file_set import (
+    AUTO,
+    MAIN,
+    ConfigFile,
+    FileKind,
+    Files,
+    MemorySource,
+    collect,
+)
 from hasys.resources.postgresql.configuration.local_files import Snapshot
 from hasys.resources.postgresql.configuration.publication import (
     REMOVE_STATEMENT,
@@ -68,6 +78,8 @@ class ConfigSharing:
         """Held while a command reads, checks and replaces a file, so that no other command overwrites its change."""
         self._state: SharingState | None = None
         self._snapshot: Snapshot | None = None
+        self._last_path: Path | None = None
+        """The path that :meth:`read_files` has accessed last."""
         self._stored: tuple[str, Publication | None] = "", None
         """The beginning of the text in the local database, and the publication in it."""
         self._handled: tuple[Snapshot, Publication | None, bool] | None = None
@@ -99,11 +111,20 @@ class ConfigSharing:
             self._context.record_event("ProblemResolved", "SettingsRefused")
 
     async def read_files(self) -> Snapshot:
-        """Return this node's files. The same object is returned for as long as they are unchanged."""
-        if self._snapshot is None or not await self._threads.run(self._snapshot.is_current):
-            self._snapshot = await self._threads.run(local_files.take_snapshot, self._context.settings)
-            self._edited_at = anyio.current_time()
-        return self._snapshot
+        """Return this node's files. The same object is returned for as long as they are unchanged.
+
+        Raise ``OSError`` on failure.
+        """
+        with anyio.CancelScope(deadline=self._threads.blocked_since + disk_threads.LONG_TIMEOUT_SECONDS):
+            if self._snapshot is None or not await self._threads.run(self._snapshot.is_current, self._note_path):
+                settings = self._context.settings
+                self._snapshot = await self._threads.run(local_files.take_snapshot, settings, self._note_path)
+                self._edited_at = anyio.current_time()
+            return self._snapshot
+        raise disk_threads.AccessTimeout(self._last_path or self._context.cluster.config)
+
+    def _note_path(self, path: Path) -> None:
+        self._last_path = path
 
     # ------------------------------------------------------------ primary
     async def publish(self, session: Session, *, now: bool = False) -> None:
@@ -118,7 +139,9 @@ class ConfigSharing:
             snapshot, state = await self.read_files(), await self._load_state()
             if self._is_handled(snapshot, stored, is_primary=True) and not (now and self.error):
                 return
-            if stored is not None and state.outdated == _digest(snapshot):
+            if snapshot.file_set.error:  # The standbys would take a file that was not read for an empty one.
+                self.error = _describe_unpublished(snapshot.file_set.error)
+            elif stored is not None and state.outdated and state.outdated == await self._threads.run(_digest, snapshot):
                 await self._catch_up(stored)  # Publishing these files would undo the newer ones on the other nodes.
             elif not await self._publish_snapshot(session, snapshot, stored):
                 return
@@ -136,22 +159,19 @@ class ConfigSharing:
             return False
         self.error = ""
         if errors:
-            self.error = msg(
-                "postgresql_config.not_published",
-                "{cause}; the standbys keep the previous version until you correct this",
-                cause=join_texts("; ", errors.values()),
-            )
+            self.error = _describe_unpublished(join_texts("; ", errors.values()))
             if parent is None:
                 return True
             files = await self._with_previous_version(files, parent, errors)
         publication = parent
-        if publication is None or merging.shared_content(files) != merging.shared_content(publication.files):
+        if publication is None or await self._threads.run(_differ, files, publication.files):
             publication = Publication.create(context.node, files, parent)
         if publication != stored:
             await session.query(store_statement(publication.encrypt(context.password)))
         await self._save_state(replace(state, publication=publication, outdated="", has_failed_start=False))
         if parent is not None and publication is not parent:
-            changes = merging.describe_changes(local_files.layout_of(context.settings), parent.files, files)
+            layout = local_files.layout_of(context.settings)
+            changes = await self._threads.run(merging.describe_changes, layout, parent.files, files)
             more = f" (+{len(changes) - MAX_LISTED})" if len(changes) > MAX_LISTED else ""
             context.record_event("SettingsChanged", ", ".join(changes[:MAX_LISTED]) + more)
         state, is_changed = await self._threads.run(
@@ -184,7 +204,8 @@ class ConfigSharing:
         result = {name: file for name, file in files.items() if file.kind not in errors}
         result |= {name: file for name, file in parent.files.items() if file.kind in errors}
         if FileKind.SETTINGS in errors:
-            candidate = collect(local_files.layout_of(settings), MemorySource(result | {AUTO: files[AUTO]}))
+            source = MemorySource(result | {AUTO: files[AUTO]})
+            candidate = await self._threads.run(collect, local_files.layout_of(settings), source)
             lines = local_files.effective_lines(candidate, "")
             conflict = await self._threads.run(validation.find_slot_conflict, settings, lines)
             if not conflict and not await self._threads.run(validation.find_settings_error, settings, lines):
@@ -220,7 +241,8 @@ class ConfigSharing:
         # Files that differ from a publication with which this node cannot start are the user's repair of it.
         is_repair = latest is installed and (await self._load_state()).has_failed_start
         if latest is not None and not is_repair and not await self._install(latest) and latest is not installed:
-            await self._save_state(replace(await self._load_state(), outdated=_digest(await self.read_files())))
+            digest = await self._threads.run(_digest, await self.read_files())
+            await self._save_state(replace(await self._load_state(), outdated=digest))
         self._must_catch_up = False
 
     async def stop_hiding(self, names: set[str]) -> None:
@@ -389,6 +411,18 @@ class ConfigSharing:
                     is_expected = isinstance(e, HasysError | OSError)
                     log.warning("%s: %s", self._context.cluster.name, error, exc_info=not is_expected)
                 self.error, self._handled = error, None
+
+
+def _describe_unpublished(cause: str) -> str:
+    return msg(
+        "postgresql_config.not_published",
+        "{cause}; the standbys keep the previous version until you correct this",
+        cause=cause,
+    )
+
+
+def _differ(files: Files, others: Files) -> bool:
+    return merging.shared_content(files) != merging.shared_content(others)
 
 
 def _digest(snapshot: Snapshot) -> str:
