@@ -18,6 +18,7 @@ from anyio.streams.buffered import BufferedByteReceiveStream
 
 from hasys.model.coded_messages import msg
 from hasys.model.output_decoding import decode_output
+from hasys.resources import disk_threads
 from hasys.resources.pooler.access_rules import Role, Rule
 from hasys.resources.pooler.interfaces import PooledDatabase, Server
 from hasys.resources.postgresql.client_hold import FORWARDING_PREFIX, HOLD_REQUEST_NAME, HOLDING_NAME
@@ -135,12 +136,13 @@ async def open_session(database: PooledDatabase, server: Server, pause_timeout: 
     environment = {**libpq_environment(database.password), "LC_ALL": "C"}
     environment["PGAPPNAME"] = f"{FORWARDING_PREFIX}{pause_timeout:g}"
     environment["PGOPTIONS"] += f" {_KEEPALIVES} -c client_min_messages=error"
-    argv = [*database.cluster.command("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", _conninfo(database, server)]
+    options = "-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", _conninfo(database, server)
     try:
+        argv = [*await _find_command(database, "psql"), *options]
         # The session lasts, and each query has a timeout.
         psql = await anyio.open_process(argv, env=environment, cwd="/")  # noqa: TID251
     except OSError as e:
-        raise UpstreamUnavailable(f"{argv[0]}: {e.strerror}") from None
+        raise UpstreamUnavailable(f"{e.filename or 'psql'}: {e.strerror}") from None
     try:
         yield PrimarySession(psql, server.node)
     finally:
@@ -153,11 +155,15 @@ async def open_session(database: PooledDatabase, server: Server, pause_timeout: 
 async def is_server_up(database: PooledDatabase, addresses: Sequence[str]) -> bool:
     """Return whether a server at one of the addresses is neither starting nor stopping, even if it refuses logins."""
     for address in addresses:
-        argv = [*database.cluster.command("pg_isready"), "-q", "-h", address, "-p", str(database.cluster.port)]
         with suppress(OSError):
+            argv = [*await _find_command(database, "pg_isready"), "-q", "-h", address, "-p", str(database.cluster.port)]
             await async_commands.run([*argv, "-U", ROLE, "-t", "1"], timeout=QUERY_TIMEOUT_SECONDS, cwd="/")
             return True
     return False
+
+
+async def _find_command(database: PooledDatabase, name: str) -> list[str]:
+    return await disk_threads.access(database.cluster.bin_dir, database.cluster.command, name)
 
 
 def _conninfo(database: PooledDatabase, server: Server) -> str:

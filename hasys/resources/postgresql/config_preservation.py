@@ -12,7 +12,7 @@ import stat
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.util.files import replace_file, replace_symlink, sync_directory
+from hasys.util.files import read_regular, replace_file, replace_symlink, sync_directory
 
 if TYPE_CHECKING:
     from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -96,7 +96,7 @@ def _copy_config_files(files: list[Path], source: Path, target: Path) -> None:
         if file.is_symlink():
             replace_symlink(copy, file.readlink(), owner=_owner_of(file))
         else:
-            replace_file(copy, file.read_bytes(), stat.S_IMODE(file.stat().st_mode), owner=_owner_of(file))
+            replace_file(copy, read_regular(file), stat.S_IMODE(file.stat().st_mode), owner=_owner_of(file))
 
 
 def _owner_of(path: Path) -> tuple[int, int]:

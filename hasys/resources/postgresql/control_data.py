@@ -22,7 +22,7 @@ from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import copy_file, read_file, write_file, write_record
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util import commands
-from hasys.util.files import read_or_empty, sync_directory
+from hasys.util.files import read_or_empty, read_regular, sync_directory
 
 PLACEHOLDER_REASON = "not used here"
 """The reason that is written to a history file which only reserves a timeline number."""
@@ -317,7 +317,7 @@ def read_history(cluster: PostgresCluster) -> DatabaseHistory:
     fetched = [
         timeline
         for timeline, file in history_files(cluster).items()
-        if PLACEHOLDER_REASON not in file.read_text("utf-8", "replace")
+        if PLACEHOLDER_REASON not in read_regular(file).decode(errors="replace")
     ]
     is_marked = marker.note is ReplicaMarkerKind.PRIMARY
     written = max(control.timeline, control.min_recovery_timeline, marker.line if is_marked else 0)
@@ -344,7 +344,7 @@ def reserve_timelines(cluster: PostgresCluster, after: int, below: int) -> None:
 def remove_placeholder_history_files(cluster: PostgresCluster) -> None:
     """Remove the newest history files if they are placeholders, because a standby follows the newest one it has."""
     for _, file in sorted(history_files(cluster).items(), reverse=True):
-        if PLACEHOLDER_REASON not in file.read_text("utf-8", "replace"):
+        if PLACEHOLDER_REASON not in read_regular(file).decode(errors="replace"):
             break
         file.unlink()
 

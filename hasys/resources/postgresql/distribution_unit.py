@@ -16,8 +16,9 @@ from pathlib import Path
 from hasys.linux.procfs import read_value
 from hasys.model.unit_status import UnitStatus, parse_units
 from hasys.resources.driver import TemporaryError
+from hasys.resources.read_budget import MAX_BYTES, MAX_LINE_BYTES
 from hasys.util import systemd
-from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
+from hasys.util.files import read_or_empty
 
 PACKAGE_UNIT_DIRS = (
     Path("/usr/local/lib/systemd/system"),
@@ -141,13 +142,15 @@ def read_environment(status: UnitStatus) -> Mapping[str, str]:
     files = [Path(value.rpartition(" (")[0]) for value in status["EnvironmentFiles"].splitlines()]
     for text, is_file in ((status["Environment"], False), *((_read_text(file), True) for file in files)):
         for line in text.splitlines():
+            if is_file and len(line) > MAX_LINE_BYTES:  # shlex takes quadratic time for a long word.
+                continue
             with suppress(ValueError):  # A value that continues on the next line is no path or port.
                 assignments += shlex.split(line, comments=is_file)
     return {name: value for name, _, value in (assignment.partition("=") for assignment in assignments)}
 
 
 def _read_text(path: Path) -> str:
-    return read_or_empty(path, MAX_TEXT_BYTES).decode(errors="replace")
+    return read_or_empty(path, MAX_BYTES).decode(errors="replace")
 
 
 def _systemctl(*arguments: str) -> str:

@@ -17,6 +17,7 @@ from hasys.resources.postgresql.control_data import ControlData, ReplicaMarker, 
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.util import commands
+from hasys.util.files import read_regular
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
 _RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
@@ -118,7 +119,8 @@ def local_history(
 ) -> list[WalSpan] | None:
     """Return the history of the newest timeline on which this replica has WAL, or None if its history file is lost."""
     files = {
-        timeline: file.read_text("utf-8", "replace") for timeline, file in control_data.history_files(cluster).items()
+        timeline: read_regular(file).decode(errors="replace")
+        for timeline, file in control_data.history_files(cluster).items()
     }
     forks = {
         timeline: control_data.parse_history(text)

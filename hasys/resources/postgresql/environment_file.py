@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from hasys.resources.postgresql.configuration.syntax import split_lines
 from hasys.resources.postgresql.local_instance_discovery import SETTING_TIMEOUT_SECONDS, PostgresCluster, setpriv_prefix
+from hasys.resources.read_budget import MAX_BYTES, ReadBudget
 from hasys.util import commands
 
 _LINE = re.compile(r"\s*([A-Za-z_]\w*)(?:\s*=\s*|\s+)(?:'((?:[^'\\\0]|\\.|'')*)'|([^\s#'=\0]+))\s*(?:#.*)?", re.ASCII)
@@ -22,7 +23,9 @@ def read_variables(cluster: PostgresCluster) -> dict[str, str]:
     if not (cluster.is_debian_layout and file.is_file()):
         return {}
     argv = [*setpriv_prefix(cluster.user), "cat", str(file)]
-    return parse_variables(commands.run(argv, timeout=SETTING_TIMEOUT_SECONDS, check=False, cwd="/").exact_stdout)
+    result = commands.run(argv, timeout=SETTING_TIMEOUT_SECONDS, check=False, cwd="/", max_output_bytes=MAX_BYTES + 1)
+    ReadBudget().spend_on_text(file, result.exact_stdout)
+    return parse_variables(result.exact_stdout)
 
 
 def parse_variables(text: str) -> dict[str, str]:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from anyio import to_thread
-
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
@@ -35,7 +34,7 @@ async def recovery_point(cluster: PostgresCluster) -> int:
     try:
         return int(await session.query_value(_LAST_REPLAYED_QUERY))
     except QueryFailed:
-        return await to_thread.run_sync(_last_restartpoint, cluster)
+        return await DiskThreadPool().run(_last_restartpoint, cluster)
     finally:
         session.close()
 

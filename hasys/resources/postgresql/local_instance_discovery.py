@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from hasys.linux.procfs import read_value
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_endpoints import check_socket_directories, split_list
@@ -21,7 +20,7 @@ from hasys.resources.postgresql import config_preservation, distribution_unit
 from hasys.resources.postgresql.distribution_unit import ServerUnit
 from hasys.resources.postgresql.program_directories import command_as_owner, find_bin_dir, program_version
 from hasys.util import commands, name_service
-from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
+from hasys.util.files import MAX_TEXT_BYTES, read_note, read_or_empty
 
 MIN_VERSION = 13
 """The first version whose standbys can switch to another primary without a restart."""
@@ -219,7 +218,7 @@ def _version_of(config_dir: Path, units: Sequence[ServerUnit]) -> int:
     data = _configured_data_directory(config_dir)
     for directory in (data, config_dir):
         with suppress(ValueError):
-            return int(read_value(directory / "PG_VERSION").split(".")[0])
+            return int(read_note(directory / "PG_VERSION").split(".")[0])
     # An interrupted clone leaves a separate data directory empty.
     if data != config_dir and units and (version := program_version(units[0].bin_dir)):
         return version

@@ -37,6 +37,7 @@ from hasys.resources.postgresql.standby_required_limits import insufficient_limi
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
 from hasys.resources.postgresql.synchronous_standby_names import SyncStandbyNames
 from hasys.resources.postgresql.torn_wal_detection import is_torn
+from hasys.util.files import read_regular
 
 READER_GRACE_SECONDS = 0.2
 """The time for which read-only queries may delay the replay."""
@@ -286,7 +287,7 @@ class PrimaryRole:
         control = control_data.read_control(self._context.cluster)
         newest = max(control.timeline, control.min_recovery_timeline) if control else 0
         file = control_data.history_files(self._context.cluster).get(newest)
-        is_unrecorded = file is not None and record.line in parse_history(file.read_text("utf-8", "replace"))
+        is_unrecorded = file is not None and record.line in parse_history(read_regular(file).decode(errors="replace"))
         return str((newest if is_unrecorded else record.line) or "latest")
 
     async def _record_lowered_limits_in_wal(self) -> None:

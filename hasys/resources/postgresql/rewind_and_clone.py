@@ -29,6 +29,7 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore.replica_from_backup import restore_replica
 from hasys.resources.postgresql.restore.staging_area import tablespace_locations
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
+from hasys.util.files import read_regular
 
 WAL_REMOVED_MESSAGE = msg("postgresql.clone_reason_wal_removed", "the primary has already removed the required WAL")
 _RECOVERY_START = re.compile(r"^START WAL LOCATION: (\S+)", re.MULTILINE)
@@ -94,7 +95,7 @@ def _lacks_segment_of_fork(cluster: PostgresCluster, primary: UpstreamState) -> 
     It then replays the changes that the rewind was meant to remove.
     """
     try:
-        start = _RECOVERY_START.search((cluster.data / "backup_label").read_text())
+        start = _RECOVERY_START.search(read_regular(cluster.data / "backup_label").decode(errors="replace"))
     except FileNotFoundError:  # pg_rewind found nothing to remove.
         return False
     size = primary.segment_size

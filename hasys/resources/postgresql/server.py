@@ -19,6 +19,7 @@ from hasys.linux.disks.process_holders import is_hung_after_kill
 from hasys.linux.procfs import read_value, started_at, stat
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.resources import disk_threads
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup, find_mount
 from hasys.resources.application.process import CommandSpec, Process
@@ -36,6 +37,7 @@ from hasys.resources.postgresql.settings import FALLBACK_DATABASE
 from hasys.resources.postgresql.sql_session import QueryFailed, Session, SharedSession, session_settings
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 from hasys.util import name_service
+from hasys.util.files import read_note
 from hasys.util.waiting import Attempts
 
 POLL_SECONDS = 0.01
@@ -215,7 +217,7 @@ class PostgresServer:
         collected = ""
         with anyio.move_on_after(self._log_timeout):
             collected = await self.cluster.threads.run(self._collector_log.tail)
-        return extract_error(collected or self.log_tail())
+        return extract_error(collected or await self._read_log())
 
     def reload(self) -> None:
         """Signal the server to reload its configuration."""
@@ -231,7 +233,8 @@ class PostgresServer:
         """
         await self.ensure_stopped()
         await self.cluster.threads.run(_create_socket_dir, self.cluster)
-        self._log_offset = output_files.file_size(self._log_file())
+        log = self._log_file()
+        self._log_offset = await disk_threads.access(log, output_files.file_size, log)
         await self.cluster.threads.run(self._collector_log.record_start_offset)
         argv = [self.cluster.program("postgres"), "-D", str(self.cluster.data)]
         argv += ["-c", f"config_file={self._config_file}"]
@@ -324,7 +327,7 @@ class PostgresServer:
                     "postgresql.recovery_stalled",
                     "recovery has made no progress for {seconds:g} s: {output}",
                     seconds=RECOVERY_STALL_SECONDS,
-                    output=self.log_tail().strip()[-200:],
+                    output=(await self._read_log()).strip()[-200:],
                 )
             )
 
@@ -332,8 +335,15 @@ class PostgresServer:
         return {pid: _process_title(pid) for pid in self.paths.cgroup.pids()}
 
     def log_tail(self) -> str:
-        """Return the end of the server's output since its start."""
+        """Return the end of the server's output since its start. This blocks on the distribution's log file."""
         return output_files.tail(self._log_file(), self._log_offset)
+
+    async def _read_log(self) -> str:
+        if self.cluster.log is None:  # Only the event loop may drain the pipe.
+            return self.log_tail()
+        with suppress(disk_threads.AccessTimeout):
+            return await disk_threads.access(self.cluster.log, self.log_tail, timeout=START_LOG_TIMEOUT_SECONDS)
+        return ""
 
     async def stop(self, timeout: float) -> None:
         """Do a fast shutdown, which ends sessions and sends all WAL to the standbys.
@@ -452,7 +462,7 @@ class PostgresServer:
         for directory in self.cluster.sockets:
             socket = self.cluster.data / directory / f".s.PGSQL.{self.cluster.port}"
             lock = socket.with_name(f"{socket.name}.lock")
-            owner = read_value(lock).splitlines()[1:2]
+            owner = read_note(lock).splitlines()[1:2]
             is_private = socket.parent == self.cluster.data  # A clone brings the primary's lock file along.
             if is_private or not owner or not find_postmasters(Path(owner[0])):  # Else another cluster has the port.
                 socket.unlink(missing_ok=True)
@@ -529,7 +539,7 @@ class PostgresServer:
 
         The fourth line is the port, the fifth the socket directory, and the eighth the status.
         """
-        content = await self.cluster.threads.run(read_value, self.cluster.data / "postmaster.pid")
+        content = await self.cluster.threads.run(read_note, self.cluster.data / "postmaster.pid")
         lines = [line.strip() for line in content.splitlines()]
         return lines if self._process is not None and lines[:1] == [str(self._process.pid)] else []
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.linux.procfs import read_value
 from hasys.resources.application import output_files
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util import name_service
+from hasys.util.files import read_note
 
 
 class CollectorLog:
@@ -29,7 +29,7 @@ class CollectorLog:
         return output_files.tail(file, size if file == previous_file else 0) if file else ""
 
     def _current_file(self) -> Path | None:
-        for line in read_value(self._cluster.data / "current_logfiles").splitlines():
+        for line in read_note(self._cluster.data / "current_logfiles").splitlines():
             kind, _, name = line.partition(" ")
             file = self._cluster.data / name
             with suppress(OSError):

@@ -218,7 +218,7 @@ class StandbyRole:
                 or marker.note is not ReplicaMarkerKind.NONE
                 or control.was_primary
                 or control.system_id != self._store.record.system
-                or self._is_data_unmanaged(marker)
+                or await context.cluster.threads.run(self._is_data_unmanaged, marker)
             ):
                 raise
             await self._start_standby_server(peer)  # A plain standby may be needed before the primary is back.
@@ -278,7 +278,7 @@ class StandbyRole:
         """Free a full WAL disk, unless a rewind or the quarantine may need WAL from before the last checkpoint."""
         context, before = self._context, math.inf
         if (
-            self._is_data_unmanaged(marker)
+            await context.cluster.threads.run(self._is_data_unmanaged, marker)
             or was_promoted_outside_hasys(control, marker)
             or not is_ancestor(control.timeline, control.checkpoint + 1, primary)
         ):

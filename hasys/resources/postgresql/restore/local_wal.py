@@ -18,6 +18,7 @@ from hasys.resources.postgresql.divergence import history_spans
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.restore.wal_inventory import segment_start
 from hasys.util import name_service
+from hasys.util.files import read_regular
 
 _SEGMENT_HEADER = struct.Struct("=8xQ8xQI")
 """The page address, the system identifier and the segment size in ``XLogLongPageHeaderData``."""
@@ -28,7 +29,7 @@ def read_histories(cluster: PostgresCluster, system_id: str) -> dict[int, str]:
     """Return the text of the replica's timeline history files, if its WAL belongs to the cluster ``system_id``."""
     if not any(_read_segment_size(file, system_id) for file in _list_segments(cluster)):
         return {}
-    texts = {t: file.read_text("utf-8", "replace") for t, file in control_data.history_files(cluster).items()}
+    texts = {t: read_regular(file).decode(errors="replace") for t, file in control_data.history_files(cluster).items()}
     return {timeline: text for timeline, text in texts.items() if control_data.PLACEHOLDER_REASON not in text}
 
 

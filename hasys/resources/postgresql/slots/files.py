@@ -24,6 +24,7 @@ from hasys.resources.postgresql.local_instance_discovery import PostgresCluster,
 from hasys.resources.postgresql.slots.slot import ARCHIVE_SLOT, MEMBER_PREFIX
 from hasys.resources.postgresql.slots.state_file import SlotState
 from hasys.util.files import (
+    MAX_NOTE_BYTES,
     read_or_empty,
     replace_file,
     sync_directory,
@@ -80,7 +81,9 @@ def list_copies(cluster: PostgresCluster) -> dict[str, CopyOrigin]:
 
 def read_states(cluster: PostgresCluster) -> dict[str, SlotState]:
     """Return the state of each permanent slot, as it is on disk."""
-    states = {path.name: SlotState.parse(read_or_empty(path / "state")) for path in _slot_directories(cluster)}
+    states = {
+        path.name: SlotState.parse(read_or_empty(path / "state", MAX_NOTE_BYTES)) for path in _slot_directories(cluster)
+    }
     return {name: state for name, state in states.items() if state is not None}
 
 

@@ -22,6 +22,7 @@ from hasys.resources.postgresql.slots import files
 from hasys.resources.postgresql.slots.inventory import SlotInventory, WalGap, read_inventory, write_inventory
 from hasys.resources.postgresql.slots.slot import MEMBER_PREFIX, NATIVE_SYNC_VERSION, SLOTS_JSON, Slot, parse_slots
 from hasys.resources.postgresql.sql_session import Session
+from hasys.util.files import read_regular
 
 GAP_BYTES = 16 << 20
 """The minimum distance between the end of the former primary's WAL and the first commit after a failover."""
@@ -128,7 +129,9 @@ async def _skip_wal(session: Session, target: int) -> int:
 
 
 def _read_forks(cluster: PostgresCluster, timeline: int) -> Mapping[int, int]:
-    return control_data.parse_history(control_data.history_files(cluster)[timeline].read_text("utf-8", "replace"))
+    return control_data.parse_history(
+        read_regular(control_data.history_files(cluster)[timeline]).decode(errors="replace")
+    )
 
 
 def _ends_with_shutdown_checkpoint(cluster: PostgresCluster, end: int, segment_size: int) -> bool:
