@@ -20,6 +20,7 @@ from hasys.reconciler.connection_sync import scanner, tickler, wire
 from hasys.reconciler.host import boot_hook, delegated_operations, process_restarter
 from hasys.reconciler.monitoring import monitor_manager
 from hasys.reconciler.network import connection_holds
+from hasys.resources import disk_threads, read_budget
 from hasys.resources.application import output_files, service_restart_supervisor
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
@@ -139,6 +140,20 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         (
             "Configuration file, unless a row below applies; a larger file, a pipe or a device counts as unreadable",
             format_bytes(files.MAX_TEXT_BYTES),
+        ),
+        (
+            "Configuration file of PostgreSQL or Redis together with its includes; its lines; its includes",
+            f"{format_bytes(read_budget.MAX_BYTES)}; {read_budget.MAX_LINES:,}; {read_budget.MAX_INCLUDES:,}",
+        ),
+        ("One line of such a file", format_bytes(read_budget.MAX_LINE_BYTES)),
+        ("PID file or lock file of PostgreSQL", format_bytes(files.MAX_NOTE_BYTES)),
+        (
+            "Wait for a secret file, a key, a fence agent's file or the configuration of Redis",
+            format_seconds(disk_threads.TIMEOUT_SECONDS),
+        ),
+        (
+            "Wait for a ConfigFile, or for the configuration files that PostgreSQL replicas share",
+            format_seconds(disk_threads.LONG_TIMEOUT_SECONDS),
         ),
         (
             "Beginning of a crontab, script or unit that is searched for jobs and dependencies",
