@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from hasys.lab.shell import until
 from hasys.reconciler.upgrades.follower import VERSION_CHECK_SECONDS
 from tests.e2e.applications.checks import wait_for
 from tests.e2e.applications.images import Software
-from tests.e2e.applications.office import VIP, Office, open_office
+from tests.e2e.applications.office import COMMAND_SECONDS, VIP, Office, open_office
 from tests.e2e.manual.images import Images
 from tests.support.messages import has_message
 
@@ -42,6 +44,14 @@ echo 'deb [trusted=yes] file:/srv/updates ./' >/etc/apt/sources.list.d/updates.l
 """
 """Offers a version of the application, and optionally a later revision of another package."""
 UPGRADE = "apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -y -o Dpkg::Options::=--force-confold upgrade"
+AUTOMATE = """
+set -e
+DEBIAN_FRONTEND=noninteractive apt-get -y -qq --no-install-recommends install unattended-upgrades needrestart
+systemctl mask --now apt-daily.timer apt-daily-upgrade.timer
+echo 'Unattended-Upgrade::Origins-Pattern { "o=*"; };' >/etc/apt/apt.conf.d/60updates
+echo '$nrconf{restart} = "a"; $nrconf{override_rc}{qr(^unattended-upgrades)} = 0;' >/etc/needrestart/conf.d/auto.conf
+"""
+"""Lets only the test start unattended-upgrades. needrestart restarts services without asking, as on Ubuntu."""
 QUERY = "select version from runs order by version"
 
 
@@ -135,3 +145,40 @@ def test_upgrades_of_an_application_with_postgresql(images: Images) -> None:
         office.wait_redundant("app")
         office.sh("n1", "hasys switchover app --to n1 --timeout 5m")
         ledger.check("n1", 2)
+
+
+def test_unattended_upgrades_migrate_once_and_respect_a_hold(images: Images) -> None:
+    software = replace(_install("mariadb-server dbconfig-mysql", "mysql"), mirrored=["unattended-upgrades needrestart"])
+    with open_office(images, software) as office:
+        ledger = Ledger(office, "mysql", "mariadb ledger -NBe")
+        for node in ("n1", "n2"):
+            office[node].run(AUTOMATE, timeout=COMMAND_SECONDS)
+        office.sh(
+            "n1", "sed -i s/127.0.0.1/0.0.0.0/ /etc/mysql/mariadb.conf.d/50-server.cnf; systemctl restart mariadb"
+        )
+        ledger.protect("ledger mariadb")
+        show_server = "dpkg-query -Wf '${Version} ${Status}' mariadb-server"
+        held = office["n1"].run(f"apt-mark hold mariadb-server >/dev/null; {show_server}").output
+        office.wait_success("n2", "apt-mark showhold | grep mariadb-server")
+        ledger.publish("2 mariadb-server", "n1", "n2")
+
+        office.sh("n2", "apt-get -qq update && unattended-upgrade --verbose")
+        assert ledger.version("n2") == "2"
+        office["n2"].run("! systemctl is-active mariadb ledger")
+        ledger.check("n1", 1)
+
+        # The package does not restart its service. needrestart does, because the program's file has been replaced.
+        show_process = "systemctl show --value --property=MainPID ledger"
+        process = office["n1"].run(f"cp /bin/sleep /bin/sleep.new; mv /bin/sleep.new /bin/sleep; {show_process}").output
+        office.sh("n1", "apt-get -qq update && unattended-upgrade --verbose")
+        ledger.check("n1", 2)
+        assert office.wait_redundant("app")["active"] == "n1"
+        assert office["n1"].run(show_process).output != process
+
+        for node in ("n2", "n1"):
+            office.sh("n1", f"hasys switchover app --to {node} --timeout 5m")
+            ledger.check(node, 2)
+            office.wait_redundant("app")
+            assert office[node].run(show_server).output == held
+            office[node].run("apt list --upgradable | grep ^mariadb-server/")
+        assert "PackageUpdateFailed" not in office.sh("n1", "hasys events --limit 200").output
