@@ -1,4 +1,4 @@
-"""Compare package versions by the rules of deb-version(7), which also order the usual RPM versions correctly."""
+"""Compare package versions by the rules of deb-version(7), or by those of rpm if both have a distribution tag."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ import re
 from itertools import zip_longest
 
 _SEGMENT = re.compile(r"([^0-9]*)([0-9]*)")
+_RPM_SEGMENT = re.compile(r"([0-9]+)|([A-Za-z]+)|([~^])")
+_DISTRIBUTION_TAG = re.compile(r"[._+](el|rhel|fc|amzn)[0-9]")
+"""Such as the ``.el9`` of ``2.0-5.el9``. A version does not say in any other way that it is that of an RPM package."""
 
 
 def compare_versions(first: str, second: str, *, upstream_only: bool = False) -> int:
@@ -13,7 +16,11 @@ def compare_versions(first: str, second: str, *, upstream_only: bool = False) ->
 
     With ``upstream_only``, the distribution's revision is ignored.
     """
-    for one, other in list(zip(_split(first), _split(second), strict=True))[: 2 if upstream_only else 3]:
+    ones, others = (_split(version)[: 2 if upstream_only else 3] for version in (first, second))
+    if _DISTRIBUTION_TAG.search(first) and _DISTRIBUTION_TAG.search(second):
+        key, other_key = _rpm_key(ones), _rpm_key(others)
+        return (key > other_key) - (key < other_key)
+    for one, other in zip(ones, others, strict=True):
         segments = zip_longest(_SEGMENT.findall(one), _SEGMENT.findall(other), fillvalue=("", ""))
         for (text, number), (other_text, other_number) in segments:
             left, right = (_weights(text), int(number or 0)), (_weights(other_text), int(other_number or 0))
@@ -38,3 +45,13 @@ def _split(version: str) -> tuple[str, str, str]:
 def _weights(text: str) -> list[int]:
     """Return the sort key of a text: a tilde sorts before the end, and letters sort before other characters."""
     return [*(-1 if char == "~" else ord(char) if char.isalpha() else ord(char) + 256 for char in text), 0]
+
+
+def _rpm_key(parts: tuple[str, ...]) -> list[tuple[int, int, str]]:
+    """Return the sort key of rpm, which ignores separators. The order is tilde, end, caret, letters and numbers."""
+    key = []
+    for part in (parts[0] or "0", *parts[1:]):
+        for number, letters, sign in _RPM_SEGMENT.findall(part):
+            key.append((3 if number else 2 if letters else 1 if sign == "^" else -1, int(number or 0), letters))
+        key.append((0, 0, ""))
+    return key

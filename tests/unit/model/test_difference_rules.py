@@ -27,6 +27,22 @@ def test_versions_are_ordered_as_dpkg_orders_them(older: str, newer: str) -> Non
 
 
 @pytest.mark.parametrize(
+    ("older", "newer"),
+    [
+        ("2.0-5.el9", "2.0-5.1.el9"),
+        ("2.0-5.el9_1", "2.0-5.el9.2"),
+        ("2.0^git1-1.fc40", "2.0.1-1.fc40"),
+        ("2.0-1.fc40", "2.0^git1-1.fc40"),
+        ("2.0~rc1-1.el9", "2.0-1.el9"),
+        ("15.9-1PGDG.rhel9", "15.10-1PGDG.rhel9"),
+        ("9.0-1.el9", "1:1.0-1.el9"),
+    ],
+)
+def test_versions_with_a_distribution_tag_are_ordered_as_rpm_orders_them(older: str, newer: str) -> None:
+    assert (compare_versions(older, newer), compare_versions(newer, older)) == (-1, 1)
+
+
+@pytest.mark.parametrize(
     ("key", "active", "standby", "expected"),
     [
         ("package:p", {"version": "2.0-1"}, {}, BREAKING),
