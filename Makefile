@@ -170,7 +170,7 @@ deep: test-setup  ## suite: the tests marked deep: restarts, upgrades, systemd, 
 	@$(MAKE) --no-print-directory browser MARKS=deep
 
 long: test-setup  ## suite: the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)
-	@sh tools/debian.sh faketime $(PACEMAKER) $(PATRONI)
+	@sh tools/debian.sh faketime $(PACEMAKER) $(PATRONI) dnf dnf-plugins-core rpm createrepo-c
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
 bench: test-setup  ## measure failover against keepalived and Pacemaker (root, long); ARGS="--runs 30"

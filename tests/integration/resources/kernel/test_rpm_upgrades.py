@@ -1,0 +1,98 @@
+"""Upgrade a package that migrates its data, with the real dnf and rpm, the package hook and the package job."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from hasys.reconciler.upgrades.requests import FOLLOW, RESTRICT, REVERT, Restriction
+from tests.support.cli.fixtures import cluster_dir, hasys  # noqa: F401
+from tests.support.messages import has_message
+from tests.support.rpm_nodes import HAS_PROGRAMS, RpmNode, RpmSite
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(os.geteuid() != 0 or not HAS_PROGRAMS, reason="it needs root and dnf: make long"),
+]
+Nodes = tuple[RpmNode, RpmNode]
+ONCE = ["migrated"]
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> RpmSite:
+    return RpmSite(tmp_path)
+
+
+@pytest.fixture
+def nodes(site: RpmSite, cluster_dir: Path) -> Nodes:  # noqa: F811
+    """Return the Active and the Standby. Both got version 1.0-1 before hasys was installed."""
+    archive, (n1, n2) = site.publish("1.0-1"), (RpmNode(site, cluster_dir, name) for name in ("n1", "n2"))
+    for node in (n1, n2):
+        node.sh(f"rpm --install --justdb {archive}")
+    assert n1.take_over(n2) == ""
+    return n1, n2
+
+
+@pytest.mark.parametrize("version", ["2.0-1", "1:0.5-1"])
+def test_standby_follows_to_the_exact_version_without_touching_the_data(
+    site: RpmSite, nodes: Nodes, version: str
+) -> None:
+    n1, n2 = nodes
+    site.publish(version)
+    n1.upgrade()
+    site.publish("2:3.0-1")
+    assert n2.request(FOLLOW, versions={"ledger": version}).problem == ""
+    assert (n2.take_over(n1), n2.package, site.migrations) == ("", version, ONCE)
+
+
+def test_takeover_installs_the_version_of_the_data_despite_a_lock(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    n2.sh("dnf versionlock add ledger")
+    site.publish("2.0-1")
+    n1.upgrade()
+    site.publish("3.0-1")
+    assert has_message(n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem, "upgrades.not_followed")
+    assert (n2.take_over(n1), n2.package, n2.locks) == ("", "2.0-1", ["ledger-0:1.0-1.*"])
+
+
+def test_old_version_is_refused_until_the_command_of_the_message_has_run(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("1:2.0-1")
+    n1.upgrade()
+    site.withdraw()
+    site.publish("1:3.0-1")
+    assert "'dnf install ledger-1:2.0-1'" in n2.take_over(n1)
+    assert n2.package == "1.0-1"
+    site.publish("1:2.0-1")
+    n2.sh("dnf -y --refresh install ledger-1:2.0-1")
+    assert (n2.take_over(n1), n2.package) == ("", "1:2.0-1")
+
+
+def test_release_with_the_same_scriptlets_does_not_delay_a_failover(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("1.0-2", "# Only a comment differs.")
+    n1.upgrade()
+    assert (n2.take_over(n1), n2.package) == ("", "1.0-1")
+
+
+def test_standby_takes_back_what_it_has_followed(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    for version in ("1.5-1", "2.0-1"):
+        site.publish(version)
+    n1.upgrade()
+    assert n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem == ""
+    n1.sh("dnf -y downgrade ledger-1.0-1")
+    assert (n2.request(REVERT, versions={"ledger": "1.0-1"}).problem, n2.package) == ("", "1.0-1")
+
+
+@pytest.mark.parametrize("locks", [["ledger-0:1.0-1.*"], ["!ledger-0:2.0-1.*", "!ledger-0:3.0-1.*"]])
+def test_standby_copies_and_removes_version_locks(site: RpmSite, nodes: Nodes, locks: list[str]) -> None:
+    (_, n2), pins = nodes, "; ".join(locks)
+    site.publish("2.0-1")
+    assert n2.request(RESTRICT, restrictions={"ledger": Restriction(False, pins, "")}).problem == ""
+    assert n2.locks == locks
+    n2.upgrade()
+    assert n2.package == "1.0-1"
+    assert (n2.request(RESTRICT, restrictions={"ledger": Restriction(False, "", pins)}).problem, n2.locks) == ("", [])
