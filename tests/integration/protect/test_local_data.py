@@ -114,3 +114,20 @@ def test_plan_needs_space_for_the_quarantine(tmp_path: Path, monkeypatch: pytest
     monkeypatch.setattr(f"{check_space.__module__}.has_space", lambda _, size: size < 50_000)
     (obstacle,) = check_space(source.plan(), 0, tmp_path / "replaced-files")
     assert has_message(obstacle, "preparation.no_space")
+
+
+@pytest.mark.parametrize(
+    ("target", "differences", "expected"),
+    [("1", (), "2"), ("../../replica", (), "../../replica"), ("1", ("file:{}/data/current/env",), "1")],
+)
+async def test_link_that_selects_the_current_data_stays_with_it(
+    tmp_path: Path, target: str, differences: tuple[str, ...], expected: str
+) -> None:
+    root = write(tmp_path / "app", {"main.py": "2", "data/1/orders": "old"})
+    (link := root / "data/current").symlink_to(target)
+    source, keys = Source(root), tuple(key.format(root) for key in differences)
+    source.blueprint = replace(source.blueprint, needs=Needs("web", "n1", differences=keys))
+    write(root, {"main.py": "1", "data/2/orders": "current"})
+    link.symlink_to("2")
+    await copy_files(source.plan(), source, print)
+    assert str(link.readlink()) == expected

@@ -16,7 +16,7 @@ from functools import cache
 
 from hasys.comparison.discovery import CODE_OR_CONFIGURATION
 from hasys.comparison.software import listing
-from hasys.features.protect.steps.preparation.blueprint import FILE, Blueprint, Entry
+from hasys.features.protect.steps.preparation.blueprint import FILE, LINK, Blueprint, Entry
 from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, Files
 from hasys.features.protect.steps.preparation.file_survey import INSTALLATION_SECONDS, JOURNAL_SUFFIXES, walk
 from hasys.features.protect.steps.preparation.inventory import Inventory
@@ -50,7 +50,7 @@ class LocalData:
         """Return the real path of the data that an entry would replace or be mixed with, or ""."""
         path = self._locations[entry.path]
         if (
-            entry.type != FILE
+            entry.type not in (FILE, LINK)
             or not entry.path.startswith(f"{entry.root or entry.path}/")
             or entry.path.startswith(CONFIG_TREES)
             or entry.path in self._named
@@ -63,9 +63,11 @@ class LocalData:
         directory = entry.root
         for name in entry.path.removeprefix(f"{entry.root}/").split("/")[:-1]:
             if listing.is_data_directory(entry.root, directory := f"{directory}/{name}"):
+                if entry.type == LINK and not self._selects_data(entry, directory):
+                    return ""
                 is_in_use = directory not in self._written and self._is_in_use(directory)
                 return self._locations[directory] if is_in_use else ""
-        if os.path.dirname(entry.path) in self._written:
+        if entry.type == LINK or os.path.dirname(entry.path) in self._written:
             return ""
         # SQLite would apply the source's journal to this node's database.
         if _is_database(database := _JOURNAL.sub("", path)):
@@ -75,6 +77,12 @@ class LocalData:
         changed_at, installed_at = _find_last_change([path]), self._installed_at(entry.root)
         is_later = bool(installed_at) and changed_at > installed_at + INSTALLATION_SECONDS
         return path if is_later and changed_at > entry.modified_ns / 1e9 else ""
+
+    def _selects_data(self, link: Entry, directory: str) -> bool:
+        """Return whether a link such as data/current would be turned to files of the source that are not copied."""
+        target = os.path.normpath(os.path.join(os.path.dirname(link.path), link.content))
+        is_named = any(path.startswith(f"{link.path}/") for path in self._named)
+        return target.startswith(f"{directory}/") and os.path.islink(self._locations[link.path]) and not is_named
 
     def _has_own_files(self, directory: str) -> bool:
         """Return False for a part of the source's directory, which an interrupted copy leaves."""
