@@ -92,7 +92,8 @@ def test_data_that_was_last_saved_at_the_stop(data: Path) -> None:
         ("sipd", "0.0.0.0", "mariadbd", 1, False),
         ("sipd", "0.0.0.0", "cron", 64, False),
         ("apache2", "0.0.0.0", "mariadbd", 64, False),
-        ("php-fpm8.2", "127.0.0.1", "mariadbd", 64, False),
+        ("php-fpm8.2", "0.0.0.0", "mariadbd", 64, False),
+        ("sipd", "127.0.0.1", "mariadbd", 64, False),
     ],
 )
 def test_shared_memory_in_front_of_a_database(monkeypatch, program, host, neighbor, mebibytes, warns) -> None:

@@ -124,9 +124,8 @@ def _check_saving(
     open_data = read_open_data(pids, facts.written_files, data)
     sign = find_late_saving(unit, open_data, facts.executables, own, settings)
     # The shared memory of a web server, and of an interpreter behind it, holds compiled code.
-    is_front = WEB_SERVERS.isdisjoint(facts.names) and not all(
-        listener.is_loopback for listener in find_listeners(facts.sockets)
-    )
+    is_web = any(name in WEB_SERVERS or "php" in name for name in facts.names)
+    is_front = not is_web and not all(listener.is_loopback for listener in find_listeners(facts.sockets))
     if not sign and has_database and is_front and not open_data.written:
         sign = find_shared_cache(pids)
     if sign:
