@@ -165,6 +165,9 @@ class DifferencesService:
         cluster = self._get_view() if nodes and group.spec.mode != pb.GroupSpec.Farm else None
         if cluster is None or name not in cluster.groups or cluster.now - cluster.leader_since <= OVERDUE_SECONDS:
             return []
+        # A node that has just returned from an outage has had no time to report.
+        changes = {node: info.seen.state_since or cluster.leader_since for node, info in cluster.nodes.items()}
+        nodes = [node for node in nodes if cluster.now - changes.get(node, cluster.now) > OVERDUE_SECONDS]
         return [
             node for node in nodes if node == active or not is_manual_only_target(node, cluster.groups[name], cluster)
         ]

@@ -48,6 +48,7 @@ class Leader:
     def __init__(self, directory: Path, *, level: int = ROUTINE_OPERATIONS, farm: bool = False) -> None:
         self.log, self.now, self._secret = CommandLog(), 0.0, directory / "lease.secret"
         self._secret.write_text("ab" * 32)
+        self.returned_at: dict[str, float] = {}
         cluster = pb.Object()
         cluster.cluster.metadata.name, cluster.cluster.status.level = "shop", level
         self.log.must_put(cluster, group("web", farm=farm))
@@ -88,7 +89,8 @@ class Leader:
 
     def get_view(self) -> Any:
         web = Mock(find_candidate=lambda node: Mock(takeover=node == "n1" or not self.has_manual_standby))
-        return Mock(now=self.now, leader_since=self.since, groups={"web": web})
+        nodes = {name: Mock(seen=Mock(state_since=self.returned_at.get(name))) for name in ("n1", "n2")}
+        return Mock(now=self.now, leader_since=self.since, groups={"web": web}, nodes=nodes)
 
     def add_program(self) -> None:
         self.log.must_put(pb.Object(systemd_unit={"metadata": {"name": "app", "group": "web"}}))
@@ -362,3 +364,18 @@ async def test_node_whose_differences_would_not_count_may_stay_uncompared(
         leader.now = now
         await match(leader, "n1")
     assert leader.status().redundant
+
+
+@pytest.mark.parametrize(("returning", "other"), [("n1", "n2"), ("n2", "n1")])
+async def test_node_that_returns_from_a_long_outage_has_time_to_report(
+    leader: Leader, returning: str, other: str
+) -> None:
+    await match(leader, "n1", "n2")
+    leader.now = 2 * OVERDUE_SECONDS
+    leader.returned_at = {returning: leader.now}
+    await match(leader, other)
+    view = leader.status()
+    assert (view.redundant, view.uncompared) == (True, ["n2"])
+    leader.now += OVERDUE_SECONDS + 1
+    await match(leader, other)
+    assert has_message(leader.status().alone, "api.comparison_overdue", names=returning)
