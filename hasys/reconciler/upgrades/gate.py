@@ -33,6 +33,8 @@ log = logging.getLogger(__name__)
 MEASURE_TIMEOUT_SECONDS = 30.0
 RECORD_WAIT_SECONDS, RECORD_POLL_SECONDS = 60.0, 0.5
 """How long a start waits for a record that cannot be read, and how often it tries."""
+STARTED_RECORD_WAIT_SECONDS = 3.0
+"""The same if the data has started before the unit. The cause then usually lasts, and would delay every failover."""
 PROGRESS_SECONDS = 3.0
 REPAIR_POLL_SECONDS = 2.0
 LOCK_WAIT_SECONDS = 600.0
@@ -166,12 +168,14 @@ class PackageGate:
 
     async def _wait_for_record(self, driver: Driver, scope: Scope) -> Gap | None:
         """The database with the record may still be starting. Return None if the unit must start without it."""
-        resources = self._cache.resources(scope.name)
-        if any(driver.context.instance.name in predecessors(name, resources) for name in scope.data_resources):
+        unit, resources = driver.context.instance.name, self._cache.resources(scope.name)
+        if any(unit in predecessors(name, resources) for name in scope.data_resources):
             return None  # The data waits for this unit. check_running() follows up.
+        has_started = predecessors(unit, resources).issuperset(scope.data_resources)
+        seconds = STARTED_RECORD_WAIT_SECONDS if has_started else RECORD_WAIT_SECONDS
         message = msg("upgrades.unreadable", "cannot read which package versions the data has been used with")
         async with _showing_progress(driver, message):
-            async for _ in Attempts(RECORD_WAIT_SECONDS, RECORD_POLL_SECONDS):
+            async for _ in Attempts(seconds, RECORD_POLL_SECONDS):
                 if gap := await self.measure(scope):
                     return gap
         if names := _find_too_old(scope.group, self._config.name):

@@ -482,3 +482,12 @@ async def test_takeover_waits_once_for_apt_and_is_repeated_when_apt_has_finished
             await anyio.wait_all_tasks_blocked()
         tasks.cancel_scope.deadline = anyio.current_time() + 60
     assert not tasks.cancel_scope.cancelled_caught
+
+
+async def test_unreadable_record_hardly_delays_a_unit_whose_data_has_started(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", OLD)
+    gate.cache.resources("app")["web"].spec.after.append("data")
+    gate.readable_at = math.inf
+    with anyio.fail_after(5):
+        await gate.admit(unit("web"))
+    assert gate.events == ["PackageUpdateFailed"]
