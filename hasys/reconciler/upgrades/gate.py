@@ -259,8 +259,8 @@ class PackageGate:
             else:
                 unproven = gap.unproven if scope.group.status.phase == "Running" else {}
                 if (unproven or not gap.is_recorded) and unproven != start.confirmed:
-                    start.confirmed = unproven
-                    await self.request(Request(requests.CONFIRM, scope.name, versions=unproven))
+                    outcome = await self.request(Request(requests.CONFIRM, scope.name, versions=unproven))
+                    start.confirmed = None if outcome.problem else unproven
 
     async def wait_for_repair(self, driver: Driver) -> bool:
         group = driver.context.instance.group

@@ -491,3 +491,13 @@ async def test_unreadable_record_hardly_delays_a_unit_whose_data_has_started(tmp
     with anyio.fail_after(5):
         await gate.admit(unit("web"))
     assert gate.events == ["PackageUpdateFailed"]
+
+
+@pytest.mark.parametrize("data", [DataVersion("2.0-1", "2.0-1"), NEW])
+async def test_active_repeats_a_record_that_it_could_not_write(tmp_path: Path, data: DataVersion) -> None:
+    gate = Gate(tmp_path, "2.0-1", data)
+    gate.problem = "no space left"
+    await gate.follow(2 * VERSION_CHECK_SECONDS - 1)
+    gate.problem = ""
+    await gate.follow(4 * VERSION_CHECK_SECONDS)
+    assert gate.actions == [requests.CONFIRM] * 2
