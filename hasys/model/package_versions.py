@@ -32,7 +32,8 @@ def compare_versions(first: str, second: str, *, upstream_only: bool = False) ->
 def first_revision(version: str) -> str:
     """Return a version that precedes every revision of the same upstream version."""
     epoch, upstream, _ = _split(version)
-    return f"{epoch}:{upstream}-~" if epoch else f"{upstream}-~"
+    revision = f"~{tag[0]}" if (tag := _DISTRIBUTION_TAG.search(version)) else "~"  # The tag selects rpm's rules.
+    return f"{epoch}:{upstream}-{revision}" if epoch else f"{upstream}-{revision}"
 
 
 def _split(version: str) -> tuple[str, str, str]:

@@ -501,3 +501,11 @@ async def test_active_repeats_a_record_that_it_could_not_write(tmp_path: Path, d
     gate.problem = ""
     await gate.follow(4 * VERSION_CHECK_SECONDS)
     assert gate.actions == [requests.CONFIRM] * 2
+
+
+@pytest.mark.parametrize(
+    ("older", "newer"), [("1.0^20240101-1.el9", "1.0.1-1.el9"), ("1:1.2_3-1.el9", "1:1.2.4-1.el9")]
+)
+def test_first_record_orders_rpm_versions_by_the_rules_of_rpm(older: str, newer: str) -> None:
+    old, new = (DataVersion(version, version).begin(version) for version in (older, newer))
+    assert (old.forbids(older.replace("-1.", "-0.1.")), old.forbids(newer), new.forbids(older)) == (False, False, True)
