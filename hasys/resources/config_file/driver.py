@@ -12,6 +12,7 @@ the problem after a failover would be too late.
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
@@ -102,7 +103,7 @@ class ConfigFileDriver(Driver):
         await self.context.wait_for_permit()
         adopted = await self.adopt()
         try:
-            message = await self._reconcile(reload=adopted)
+            message = await (self._reconcile_running() if adopted else self._reconcile(reload=False))
         except HasysError as e:
             if not adopted:
                 self.set_state(State.FAILED, str(e))
@@ -130,6 +131,15 @@ class ConfigFileDriver(Driver):
         self._paths.delete_record()
 
     # ------------------------------------------------------------ synchronization with the store
+    async def _reconcile_running(self) -> str:
+        """Outlast a mount that hangs, because the watch for edits would not apply new content from the store."""
+        while True:
+            try:
+                return await self._reconcile(reload=True)
+            except disk_threads.AccessTimeout as e:
+                self.set_state(State.RUNNING, str(e))
+            await anyio.sleep(RETRY_SECONDS)
+
     async def _reconcile(self, *, reload: bool) -> str:
         """Make the file match the store, or the store match the file, and return any remaining problem.
 
@@ -267,15 +277,20 @@ class ConfigFileDriver(Driver):
         The signature, by which changes are detected, is taken first, so that every later change is noticed.
         """
         self._signature = await self._read_signature()
-        return await self._in_thread(self._file.read)
+        return await self._read_in_thread(self._file.read)
 
     async def _read_signature(self) -> FileSignature | None:
-        return await self._in_thread(self._file.read_stat_signature)
+        return await self._read_in_thread(self._file.read_stat_signature)
 
     async def _in_thread(self, function: Callable[..., _Result], *arguments: object) -> _Result:
-        """Make a call that blocks. A hung file system must stall neither other groups nor the stop of this one."""
-        timeout = disk_threads.LONG_TIMEOUT_SECONDS
-        return await disk_threads.access(self._spec.path, function, *arguments, timeout=timeout)
+        """Make a call that blocks. A hung file system must stall neither other groups nor the stop of this one.
+
+        There is no timeout, because a write would complete later, without its check, its reload and its event.
+        """
+        return await disk_threads.access(self._spec.path, function, *arguments, timeout=math.inf)
+
+    async def _read_in_thread(self, function: Callable[[], _Result]) -> _Result:
+        return await disk_threads.access(self._spec.path, function, timeout=disk_threads.LONG_TIMEOUT_SECONDS)
 
     def _desired_content(self) -> bytes | None:
         return to_file_bytes(self._spec.content, self._spec.encoding) if self._spec.content else None

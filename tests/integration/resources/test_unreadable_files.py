@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
@@ -14,9 +13,10 @@ import pytest
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
-from hasys.resources import fence_agent, fence_sequence
+from hasys.resources import disk_threads, fence_agent, fence_sequence
 from hasys.resources.application import output_files
 from hasys.resources.config_file.driver import ConfigFileDriver
+from hasys.resources.config_file.managed_file import FileOwnership, ManagedFile
 from hasys.resources.dns_name.dns_query_and_update_client import DnsCredentials
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.ocf import actions
@@ -79,13 +79,13 @@ async def test_ocf_resource_can_stop_with_its_last_secrets_while_their_file_hang
 class RunningFile:
     """A ConfigFile driver, and its states."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, is_adopted: bool = False) -> None:
         self._changed = anyio.Event()
         context = DriverContext(
             ResourceInstance("n1", "db", "cnf", 1), AsyncMock(), lambda: self._changed.set(), Mock()
         )
         resource = pb.ConfigFile(spec={"path": str(path), "content": "a\n"})
-        self.driver = ConfigFileDriver(context, resource, Mock(is_record_current=lambda _: False), AsyncMock())
+        self.driver = ConfigFileDriver(context, resource, Mock(is_record_current=lambda _: is_adopted), AsyncMock())
 
     async def wait_until(self, state: State, has_message: bool) -> None:
         with anyio.fail_after(60):
@@ -118,10 +118,36 @@ async def test_config_file_reports_a_hung_mount_and_can_stop(tmp_path: Path, mon
         await file.driver.stop(force=False)
 
 
+async def test_new_content_of_a_running_config_file_arrives_once_its_mount_responds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.resources.config_file.driver.POLL_SECONDS", 0.01)
+    monkeypatch.setattr("hasys.resources.config_file.driver.RETRY_SECONDS", 0.01)
+    await to_thread.run_sync(ManagedFile(str(path := tmp_path / "my.cnf")).write, b"old\n", FileOwnership())
+    file = RunningFile(path, is_adopted=True)
+    async with anyio.create_task_group() as tasks:
+        with hung_mount(tmp_path):
+            tasks.start_soon(file.driver.run)
+            await file.wait_until(State.RUNNING, True)
+        await file.wait_until(State.RUNNING, False)
+        tasks.cancel_scope.cancel()
+    assert path.read_text() == "a\n"
+
+
+async def test_slow_write_of_a_config_file_is_awaited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In a replicated directory, a write waits until a lost node is fenced."""
+    (path := tmp_path / "my.cnf").write_text("edited\n")
+    driver = RunningFile(path).driver
+    monkeypatch.setattr(disk_threads, "LONG_TIMEOUT_SECONDS", 0.0)
+    await driver._write_local_file(b"a\n", "edited")
+    assert path.read_text() == "a\n"
+    assert driver.context.record_event.call_args.args[0] == "ConfigFileReplaced"
+
+
 async def test_config_file_resolves_no_path_in_the_event_loop(tmp_path: Path) -> None:
     resource = pb.ConfigFile(spec={"path": str(tmp_path / "my.cnf")})
     driver = ConfigFileDriver(Mock(instance=ResourceInstance("n1", "db", "cnf", 1)), resource, Mock(), AsyncMock())
-    with hung_mount(tmp_path), suppress(HasysError):
+    with hung_mount(tmp_path), anyio.move_on_after(0.5):
         await driver._save_to_store(b"a\n")
 
 
