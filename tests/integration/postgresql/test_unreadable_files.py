@@ -10,6 +10,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from hasys.features.backups.steps.kit import group_setup
+from hasys.features.backups.steps.kit.layout import SettingsFile
 from hasys.model.errors import HasysError
 from hasys.resources.pooler import primary_session
 from hasys.resources.postgresql import distribution_unit, environment_file
@@ -94,6 +96,19 @@ async def test_unreadable_file_is_named_and_never_taken_for_an_empty_one(context
         installation.install(context.settings, Mock(), Publication.create("n2", files, None), SharingState())
     with pytest.raises(HasysError, match=re.escape(str(file))):
         await actions.repair_settings(context, {"work_mem": "1MB"}, node_only=False)
+
+
+def test_unreadable_file_is_neither_left_out_of_a_kit_nor_restored_over(
+    context: Mock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(group_setup, "_open_settings", lambda *_: context.settings)
+    monkeypatch.setattr(group_setup, "keep_previous", Mock())
+    FAULTS["long line"](file := context.cluster.config)
+    with pytest.raises(HasysError, match=re.escape(str(file))):
+        group_setup._read_database_settings(Mock(), "15/main")
+    saved = {MAIN: SettingsFile("port = 1\n", 0o600, "", "", FileKind.SETTINGS)}
+    with pytest.raises(HasysError, match=re.escape(str(file))):  # The node's own paths and addresses would be lost.
+        group_setup._install_database_settings(Mock(), "db", "15/main", saved)
 
 
 async def test_files_that_include_each_other_are_not_read_in_every_order(context: Mock) -> None:

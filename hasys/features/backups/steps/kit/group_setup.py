@@ -26,7 +26,7 @@ from hasys.model.protected_paths import is_within
 from hasys.model.service_protection import Takeover
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql.configuration import local_files, merging
-from hasys.resources.postgresql.configuration.file_set import AUTO, ConfigFile, FileKind
+from hasys.resources.postgresql.configuration.file_set import AUTO, ConfigFile, FileKind, FileSet
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.scheduled_jobs.definitions import export_definitions, install_definitions
@@ -77,9 +77,16 @@ def _open_settings(config: NodeConfig, name: str) -> ManagedConfig:
         raise Refused(str(error)) from None
 
 
+def _check_complete(file_set: FileSet) -> FileSet:
+    """Refuse a set with a file that was not read, which would pass for a missing one."""
+    if file_set.error:
+        raise Refused(file_set.error)
+    return file_set
+
+
 def _read_database_settings(config: NodeConfig, cluster: str) -> dict[str, SettingsFile]:
     """The settings of ``ALTER SYSTEM`` are part of the database's own backup."""
-    files = local_files.take_snapshot(_open_settings(config, cluster)).file_set.files
+    files = _check_complete(local_files.take_snapshot(_open_settings(config, cluster)).file_set).files
     return {
         name: SettingsFile(item.text, item.mode, "root" * item.has_root_owner, "root" * item.has_root_group, item.kind)
         for name, item in files.items()
@@ -109,11 +116,12 @@ def install_setup(config: NodeConfig, group: str, setup: GroupSetup, directories
 def _install_database_settings(config: NodeConfig, group: str, cluster: str, saved: Mapping[str, SettingsFile]) -> None:
     """As on a standby, the server keeps its own paths and addresses."""
     settings = _open_settings(config, cluster)
-    own, layout = local_files.take_snapshot(settings).file_set, local_files.layout_of(settings)
+    own, layout = _check_complete(local_files.take_snapshot(settings).file_set), local_files.layout_of(settings)
     files = {name: file for name, file in own.files.items() if name == AUTO}
     for name, file in saved.items():
         files[name] = ConfigFile(FileKind(file.kind), file.text, file.mode, bool(file.user), bool(file.group))
     merged = merging.merge(layout, files, own, ())
+    _check_complete(merged.file_set)
     changed = (name for name, file in merged.file_set.files.items() if own.files.get(name) != file)
     keep_previous(config, group, [str(layout.path_of(name)) for name in (*changed, *merged.removed)])
     local_files.write_merged(settings, own, merged)
