@@ -165,14 +165,11 @@ def install(packages: Sequence[Package], new: Collection[str], software: Softwar
             run("dpkg", "--force-confold", "--configure", "--pending")
         options = ("--no-remove", "-oDpkg::Options::=--force-confold", f"-oDPkg::Lock::Timeout={LOCK_TIMEOUT_SECONDS}")
         archives = (str(directory / archive_name(package)) for package in packages)
-        if not run(
-            *_INSTALL,
-            *options,
-            f"-oDPkg::Path={search_path}",
-            "-oDpkg::Use-Pty=false",
-            "-oAPT::Sandbox::User=root",
-            *archives,
-        ):
+        settings = (f"-oDPkg::Path={search_path}", "-oDpkg::Use-Pty=false", "-oAPT::Sandbox::User=root")
+        command = (*_INSTALL, *options, *settings, *archives)
+        # Passwords are never copied, and a package that has a user name may insist on one. The defaults are complete.
+        resets = "".join(f"RESET {question}\n" for question in re.findall(r"(?m)^\S+ (\S+) string ", answers))
+        if not (run(*command) or (resets and run("debconf-communicate", stdin=resets.encode()) and run(*command))):
             return False
     # Only what another package depends on becomes automatic, because 'apt autoremove' would take away the rest.
     depended_on = {choices[0].partition(" ")[0] for item in packages for choices in item.depends if len(choices) == 1}
