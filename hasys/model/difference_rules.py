@@ -72,8 +72,6 @@ class Assessment:
     """Whether the service would not work on the Standby as it does on the Active, if it needs the dependency."""
     is_needed: bool = False
     """Whether the difference itself shows that the service needs the dependency."""
-    is_acceptable: bool = True
-    """Whether an acceptance restores the redundancy."""
 
 
 def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]) -> bool:
@@ -214,10 +212,11 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
     if active["minimum"] and compare_versions(standby["version"], active["minimum"]) < 0:
         message = msg(
             "difference.too_old",
-            "version {values}; the data needs the newer one, which a takeover would have to install first",
+            "version {values}; a takeover must install the newer one first, or the service stays down. Accepting "
+            "this lets the older one run",
             values=versions,
         )
-        return Assessment(message, is_breaking=True, is_needed=True, is_acceptable=False)
+        return Assessment(message, is_breaking=True, is_needed=True)
     if active["rejected"] and _is_abandoned(standby["version"], active):
         message = msg(
             "difference.abandoned",

@@ -162,7 +162,8 @@ _REASONS = (
     ),
     EventReason(
         "PackageUpdateFailed", W, "the packages of {group} on {node} need attention: {cause}",
-        meaning="A postponed package script has failed, or a Standby cannot get the packages of the Active.",
+        meaning="A postponed package script has failed, a Standby cannot get the packages of the Active, or an "
+        "accepted difference lets an older package run.",
         advice="Follow the instructions in the message before the next failover.",
     ),
     EventReason(

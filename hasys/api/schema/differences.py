@@ -34,12 +34,11 @@ class NodeDifference:
     message: str
     is_breaking: bool
     acceptance: pb.DifferenceAcceptance | None
-    is_acceptable: bool = True
 
     @property
     def needs_attention(self) -> bool:
-        """Whether the difference is breaking and no acceptance makes up for that."""
-        return self.is_breaking and (self.acceptance is None or not self.is_acceptable)
+        """Whether the difference is breaking and has not been accepted."""
+        return self.is_breaking and self.acceptance is None
 
 
 def reference_node(group: pb.Group) -> str:
@@ -75,10 +74,8 @@ def evaluate(group: pb.Group) -> list[NodeDifference]:
                 if acceptance is not None and not _covers(acceptance, difference, (active, node)):
                     acceptance = None
                 is_needed = (difference.required or assessment.is_needed) and group.spec.mode != pb.GroupSpec.Farm
-                message, is_breaking = assessment.message, assessment.is_breaking and is_needed
-                result.append(
-                    NodeDifference(difference.key, node, message, is_breaking, acceptance, assessment.is_acceptable)
-                )
+                is_breaking = assessment.is_breaking and is_needed
+                result.append(NodeDifference(difference.key, node, assessment.message, is_breaking, acceptance))
     return sorted(
         result,
         key=lambda item: (item.acceptance is not None, not item.is_breaking, key_order(item.key), item.node),
@@ -108,6 +105,22 @@ def _covers(acceptance: pb.DifferenceAcceptance, difference: pb.Difference, node
         acceptance.fingerprints.get(name, value if name.endswith(_TEXT_SUFFIX) else "") == value
         for name, value in current.items()
     )
+
+
+def accepts_versions(group: pb.Group, node: str, package: str, own: str, other: str) -> bool:
+    """Return whether a difference was accepted with the version ``own`` on the node and ``other`` on another one.
+
+    The versions in the stored facts do not count, because they lag behind an upgrade.
+    """
+    key, comparison = f"package:{package}", group.status.comparison
+    facts = (fact for item in comparison.differences if item.key == key for fact in item.nodes.values())
+    states = [{}, *(dict(fact.attributes) for fact in facts)]  # A fingerprint also covers an unmet dependency.
+    ours, theirs = (
+        {fact_fingerprint(pb.Fact(attributes=state | {"version": version})) for state in states}
+        for version in (own, other)
+    )
+    accepted = (item.fingerprints for item in comparison.acceptances if item.key == key)
+    return any(item.get(node) in ours and not theirs.isdisjoint(item.values()) for item in accepted)
 
 
 def list_fingerprints(facts: Mapping[str, pb.Fact]) -> dict[str, str]:

@@ -117,14 +117,12 @@ class DifferencesService:
         )
         stored = {difference.key: difference for difference in group.status.comparison.differences}
         for item in differences.evaluate(group):
-            # A repair leaves out what is accepted, so an acceptance that restores no redundancy is not shown.
-            acceptance = None if item.needs_attention else item.acceptance
             view = response.differences.add(
                 key=item.key,
                 node=item.node,
                 severity=differences.BREAKING if item.is_breaking else differences.NOTABLE,
-                accepted=acceptance is not None,
-                acceptance=acceptance,
+                accepted=item.acceptance is not None,
+                acceptance=item.acceptance,
                 fingerprint=differences.difference_fingerprint(stored[item.key]),
             )
             set_prose(view, message=item.message)

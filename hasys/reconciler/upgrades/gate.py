@@ -6,11 +6,13 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import cmp_to_key
 
 import anyio
 from anyio import to_thread
 
 from hasys.api.schema.config_file_start_order import predecessors
+from hasys.api.schema.differences import accepts_versions
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -18,7 +20,7 @@ from hasys.model.errors import HasysError
 from hasys.model.package_versions import compare_versions
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.upgrades import requests
-from hasys.reconciler.upgrades.requests import Outcome, Request
+from hasys.reconciler.upgrades.requests import Outcome, Refusal, Request
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, PermanentError, State
 from hasys.resources.systemd_unit.upgrades import notes
@@ -56,6 +58,7 @@ class _Start:
     is_waiting: bool = False
     """Whether those scripts are due, and wait only for a package manager."""
     has_reported_wait: bool = False
+    has_reported_acceptance: bool = False
     has_failed: bool = False
     """Whether a script has failed. Only another start repeats it."""
     refusal: str = ""
@@ -159,12 +162,21 @@ class PackageGate:
         gap = await self.measure(scope) or await self._wait_for_record(driver, scope)
         if gap is None or not (gap.too_old or gap.ahead):
             start.refusal = ""
-            return
-        async with start.lock:
-            gap = await self.measure(scope) or gap  # Another unit may have been first.
-            if gap.too_old or (gap.ahead and not start.is_pending):
-                await self._request_admission(driver, scope, start, gap)
-                start.is_pending = bool((await self.measure(scope) or gap).ahead)
+        else:
+            async with start.lock:
+                gap = await self.measure(scope) or gap  # Another unit may have been first.
+                if gap.too_old or (gap.ahead and not start.is_pending):
+                    await self._request_admission(driver, scope, start, gap)
+                    gap = await self.measure(scope) or gap
+                    start.is_pending = bool(gap.ahead)
+        if gap and gap.accepted and not start.has_reported_acceptance:
+            start.has_reported_acceptance = True
+            message = msg(
+                "upgrades.accepted",
+                "an accepted difference lets an older version of {names} run on data that a newer one has used",
+                names=", ".join(list(gap.accepted)[:4]),
+            )
+            self.report("PackageUpdateFailed", group, message)
 
     async def _wait_for_record(self, driver: Driver, scope: Scope) -> Gap | None:
         """The database with the record may still be starting. Return None if the unit must start without it."""
@@ -178,7 +190,7 @@ class PackageGate:
             async for _ in Attempts(seconds, RECORD_POLL_SECONDS):
                 if gap := await self.measure(scope):
                     return gap
-        if names := _find_too_old(scope.group, self._config.name):
+        if names := _find_too_old(scope.group, self._config.name).needed:
             raise PermanentError(join_texts("; ", (message, self._describe_too_old(names))))
         self.report("PackageUpdateFailed", scope.name, message)
         return None
@@ -321,14 +333,17 @@ class PackageGate:
             driver.report_progress(message)
 
 
-def _find_too_old(group: pb.Group, node: str) -> list[str]:
+def _find_too_old(group: pb.Group, node: str) -> Refusal:
     """Return the packages that were too old on the node when the former Active last reported its record."""
-    return [
-        item.key.removeprefix("package:")
-        for item in group.status.comparison.differences
-        if node in item.nodes and (version := item.nodes[node].attributes.get("version"))
-        if any(compare_versions(version, fact.attributes.get("minimum", version)) < 0 for fact in item.nodes.values())
-    ]
+    installed, needed = {}, {}
+    for item in group.status.comparison.differences:
+        name, facts = item.key.removeprefix("package:"), [fact.attributes for fact in item.nodes.values()]
+        own = item.nodes[node].attributes.get("version") if node in item.nodes else None
+        if own and any(compare_versions(own, fact.get("minimum", own)) < 0 for fact in facts):
+            newest = max((fact.get("version", own) for fact in facts), key=cmp_to_key(compare_versions))
+            if not accepts_versions(group, node, name, own, newest):
+                installed[name], needed[name] = own, newest
+    return Refusal(installed, needed)
 
 
 @asynccontextmanager

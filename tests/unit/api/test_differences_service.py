@@ -379,11 +379,3 @@ async def test_node_that_returns_from_a_long_outage_has_time_to_report(
     leader.now += OVERDUE_SECONDS + 1
     await match(leader, other)
     assert has_message(leader.status().alone, "api.comparison_overdue", names=returning)
-
-
-async def test_acceptance_hides_no_package_that_is_too_old_from_a_repair(leader: Leader) -> None:
-    await leader.report("n2", {"package:app": pb.Fact(attributes={"version": "1"})})
-    for minimum, expected in (("1", "Accepted"), ("2", "Breaking")):
-        await leader.report("n1", {"package:app": pb.Fact(attributes={"version": "2", "minimum": minimum})})
-        await leader.accept({"package:app": ""})
-        assert await leader.rows() == [("package:app", "n2", expected)]

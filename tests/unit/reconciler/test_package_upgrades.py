@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -26,7 +27,7 @@ from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT,
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.kind_registration import PreprovisionedDriver
-from hasys.resources.systemd_unit.upgrades import notes, packages
+from hasys.resources.systemd_unit.upgrades import notes, packages, record
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
@@ -412,10 +413,10 @@ async def compare(directory: Path, data: DataVersion, standby: str, *, is_accept
     return summarize(evaluate(gate.group))
 
 
-@pytest.mark.parametrize("is_accepted", [False, True])
-async def test_standby_that_is_too_old_for_the_data_is_not_redundant(tmp_path: Path, is_accepted: bool) -> None:
+async def test_standby_that_is_too_old_for_the_data_is_not_redundant_unless_that_is_accepted(tmp_path: Path) -> None:
     data = OLD.meet("1.0-2", "other scripts").meet("1.0-3", "other scripts").finish("1.0-3")
-    assert has_message((await compare(tmp_path, data, "1.0-1", is_accepted=is_accepted))["n2"], "difference.too_old")
+    assert has_message((await compare(tmp_path, data, "1.0-1"))["n2"], "difference.too_old")
+    assert await compare(tmp_path, data, "1.0-1", is_accepted=True) == {}
     assert [await compare(tmp_path, data, version) for version in ("1.0-2", "1.0-3", "2.0-1")] == [{}] * 3
 
 
@@ -509,3 +510,45 @@ async def test_active_repeats_a_record_that_it_could_not_write(tmp_path: Path, d
 def test_first_record_orders_rpm_versions_by_the_rules_of_rpm(older: str, newer: str) -> None:
     old, new = (DataVersion(version, version).begin(version) for version in (older, newer))
     assert (old.forbids(older.replace("-1.", "-0.1.")), old.forbids(newer), new.forbids(older)) == (False, False, True)
+
+
+def accept(gate: Gate, own: str, other: str) -> None:
+    gate.differ({"version": own}, {"version": other, "minimum": other})
+    difference_updates.set_acceptances(gate.group, ["package:ledger"], pb.DifferenceAcceptance())
+    gate.update()
+
+
+@pytest.fixture
+def old_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Gate:
+    """Return a gate that really compares its version 1.0-1 with the record of 2.0-1."""
+    monkeypatch.setattr(Gate, "measure", PackageGate.measure)
+    monkeypatch.setattr(record, "read", lambda scope: record.Record("app", 1, {"ledger": NEW}))
+    monkeypatch.setattr(packages, "read_installed", lambda names: {"ledger": Installed("1.0-1", "1.0-1")})
+    monkeypatch.setattr("anyio.to_thread.run_sync", AsyncMock(side_effect=lambda function, **_: function()))
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.problem = "too old"
+    return gate
+
+
+async def test_accepted_older_version_starts_at_once_and_stays_healthy(old_gate: Gate) -> None:
+    accept(old_gate, "1.0-1", "2.0-1")
+    await old_gate.launch("db")
+    old_gate.group.status.comparison.differences[0].nodes["n2"].attributes["version"] = "3.0-1"  # Not on the data.
+    old_gate.update()
+    await old_gate.launch("web")
+    await old_gate.follow(3 * VERSION_CHECK_SECONDS)
+    assert (old_gate.actions, old_gate.events) == ([], ["PackageUpdateFailed"])
+
+
+@pytest.mark.parametrize(("own", "other"), [("1.0-1", "1.5-1"), ("0.9-1", "2.0-1"), ("2.0-1", "1.0-1")])
+async def test_acceptance_of_other_versions_admits_nothing(old_gate: Gate, own: str, other: str) -> None:
+    accept(old_gate, own, other)
+    with pytest.raises(PermanentError, match="too old"):
+        await old_gate.admit(unit("db"))
+
+
+async def test_accepted_older_version_starts_although_the_record_is_unreadable(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.readable_at = math.inf
+    accept(gate, "1.0-1", "2.0-1")
+    await gate.admit(unit("web"))

@@ -25,6 +25,7 @@ class Scope:
     """The virtual IPs and DNS names of the group."""
     data_resources: tuple[str, ...] = ()
     """The resources that have the record."""
+    node: str = ""
 
     @property
     def name(self) -> str:
@@ -53,7 +54,7 @@ def find_scope(node: str, group: pb.Group, resources: Iterable[Resource]) -> Sco
     is_member = any(member.name == node for member in group.spec.nodes)
     if is_member and units and (mount_points or databases):
         paths, owners = tuple(sorted(mount_points.values())), tuple(mount_points or databases)
-        return Scope(group, units, paths, tuple(databases.values()), tuple(addresses), owners)
+        return Scope(group, units, paths, tuple(databases.values()), tuple(addresses), owners, node)
     return None
 
 

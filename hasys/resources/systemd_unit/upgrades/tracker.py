@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from hasys.api.schema.differences import reference_node
+from hasys.api.schema.differences import accepts_versions, reference_node
 from hasys.model.package_versions import compare_versions
 from hasys.resources.systemd_unit.upgrades import notes, packages, record
 from hasys.resources.systemd_unit.upgrades.scope import Scope
@@ -22,6 +22,8 @@ class Gap:
     installed: Mapping[str, Installed] = field(default_factory=dict)
     data: Mapping[str, DataVersion] = field(default_factory=dict)
     """It has an entry for each of those packages."""
+    accepted: Collection[str] = ()
+    """The older packages that an accepted difference lets run. The record stays as it is, for the newer node."""
 
     @property
     def too_old(self) -> dict[str, str]:
@@ -29,7 +31,7 @@ class Gap:
         return {
             name: self.data[name].version
             for name, package in self.installed.items()
-            if self.data[name].forbids(package.version)
+            if self.data[name].forbids(package.version) and name not in self.accepted
         }
 
     @property
@@ -88,7 +90,12 @@ class Tracker:
         for name, package in installed.items():
             if data[name].awaits(package.version):
                 data[name] = data[name].pass_over(package, packages.digest_scripts(name, package))
-        return Gap(installed, data)
+        accepted = [
+            name
+            for name, needed in Gap(installed, data).too_old.items()
+            if accepts_versions(self.scope.group, self.scope.node, name, installed[name].version, needed)
+        ]
+        return Gap(installed, data, accepted)
 
     def measure_on_standby(self) -> Gap:
         """A Standby whose directories are hidden cannot read the record, so only the comparison confirms its notes."""
@@ -96,7 +103,8 @@ class Tracker:
         if not (gap.ahead or gap.too_old) or not mount_points or any(map(os.listdir, mount_points)):
             return gap
         keys = {difference.key for difference in self.scope.group.status.comparison.differences}
-        return Gap({name: package for name, package in gap.installed.items() if f"package:{name}" in keys}, gap.data)
+        installed = {name: package for name, package in gap.installed.items() if f"package:{name}" in keys}
+        return replace(gap, installed=installed)
 
     def observe(self, installed: Mapping[str, Installed], *, has_data: bool, begins_run: bool = False) -> None:
         """Take note of the group's packages. With ``has_data``, they count as having touched the data from now on."""

@@ -366,3 +366,19 @@ def test_copied_hold_is_remembered_although_its_pins_have_failed(nodes: tuple[No
     assert n2.request(RESTRICT, restrictions={"ledger": Restriction(True, "not\nprintable", "")}).problem
     n2.request(RESTRICT, restrictions={"ledger": Restriction(False, "", "")})
     assert n2.package == "1.0-1 install ok installed"
+
+
+def test_accepted_older_version_takes_over_and_leaves_the_record_as_it_is(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    status, versions = pb.GroupStatus(), {"n1": "2.0-1", "n2": "1.0-1"}
+    fingerprints = {node: fact_fingerprint(pb.Fact(attributes={"version": versions[node]})) for node in versions}
+    status.comparison.acceptances.add(key="package:ledger", fingerprints=fingerprints)
+    n2.create_group("1", status)
+    assert (take_over(n1, n2), n2.package) == ("", "1.0-1 install ok installed")
+    assert (take_over(n2, n1), n1.package, site.migrations) == ("", "2.0-1 install ok installed", ["1.0-1"])
+    site.publish("3.0-1")
+    n1.upgrade()
+    site.withdraw()
+    assert has_message(take_over(n1, n2), "upgrades.too_old")
