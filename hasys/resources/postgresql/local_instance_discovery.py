@@ -208,6 +208,17 @@ def find_directories(name: str, *, etc: Path = Path("/etc/postgresql")) -> tuple
     return etc / name, _configured_data_directory(etc / name)
 
 
+def find_client(name: str, program: str) -> list[str]:
+    """Return the command that runs one of a cluster's programs as the server's user, without reading its settings.
+
+    Raise ``PermanentError`` or ``TemporaryError``.
+    """
+    config_dir = find_directories(name)[0]
+    units = distribution_unit.find_units(config_dir) if name.startswith("/") else ()
+    bin_dir = find_bin_dir(_version_of(config_dir, units), (unit.bin_dir for unit in units))
+    return [*setpriv_prefix(_server_user(config_dir, config_dir / "postgresql.conf")), str(bin_dir / program)]
+
+
 def _configured_data_directory(config_dir: Path) -> Path:
     text = read_or_empty(config_dir / "postgresql.conf", MAX_TEXT_BYTES).decode(errors="replace")
     return Path([config_dir, *_DATA_DIRECTORY_SETTING.findall(text)][-1])

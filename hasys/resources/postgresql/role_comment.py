@@ -6,7 +6,8 @@ import errno
 import os
 from dataclasses import dataclass
 
-from hasys.resources.postgresql.local_instance_discovery import find_directories
+from hasys.model.errors import HasysError
+from hasys.resources.postgresql.local_instance_discovery import find_client, find_directories
 from hasys.resources.postgresql.settings import DATABASE, ROLE
 from hasys.resources.postgresql.sql_session import session_options
 from hasys.util import commands
@@ -36,8 +37,12 @@ class RoleComment:
         if len(lines) < 5:
             raise OSError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED), str(data))
         port, sockets = lines[3], data / lines[4]
+        try:
+            psql = find_client(self.cluster, "psql")
+        except (HasysError, KeyError) as error:  # KeyError: the user is unknown.
+            raise OSError(*error.args[:1]) from error
         argv = [
-            *("psql", "-XAqtw", f"--host={sockets}", f"--port={port}", f"--username={ROLE}", f"--dbname={DATABASE}"),
+            *(*psql, "-XAqtw", f"--host={sockets}", f"--port={port}", f"--username={ROLE}", f"--dbname={DATABASE}"),
             *("--set=ON_ERROR_STOP=1", f"--set=role={ROLE}", f"--set=text={text}"),
         ]
         environment = {**commands.MINIMAL_ENVIRONMENT, "PGOPTIONS": session_options()}
