@@ -190,8 +190,16 @@ class PackageGate:
             async for _ in Attempts(seconds, RECORD_POLL_SECONDS):
                 if gap := await self.measure(scope):
                     return gap
-        if names := _find_too_old(scope.group, self._config.name).needed:
-            raise PermanentError(join_texts("; ", (message, self._describe_too_old(names))))
+        refusal = _find_too_old(scope.group, self._config.name)
+        if refusal.needed and not requests.ask_permission(self._config, scope.name, refusal):
+            advice = msg(
+                "upgrades.override",
+                "to start the older version anyway, run 'hasys data downgrade {group}' there",
+                group=scope.name,
+            )
+            start = self._get_start(scope.name, driver.context.instance.epoch)
+            start.refusal = join_texts("; ", (message, self._describe_too_old(refusal.needed), advice))
+            raise PermanentError(start.refusal)
         self.report("PackageUpdateFailed", scope.name, message)
         return None
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -65,6 +66,21 @@ class Refusal:
     installed: Mapping[str, str]
     needed: Mapping[str, str]
     """It is empty if the postponed script of the installed version has failed."""
+
+
+def ask_permission(config: NodeConfig, group: str, refusal: Refusal) -> bool:
+    """Return whether an operator has overridden this refusal, or else leave it for ``hasys data downgrade``.
+
+    The permission stays for the group's other units, and for the job that can read the record.
+    """
+    content, permission = dataclass_json.encode(refusal), permission_file(config, group)
+    with suppress(OSError):  # The start is refused all the same.
+        if read_or_empty(permission) == content:
+            return True
+        permission.unlink(missing_ok=True)
+        permission.parent.mkdir(mode=0o700, exist_ok=True)
+        replace_file(refusal_file(config, group), content, durable=False)
+    return False
 
 
 async def run_job(config: NodeConfig, request: Request) -> Outcome:

@@ -31,6 +31,7 @@ from hasys.resources.systemd_unit.upgrades import notes, packages, record
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
+from hasys.util import dataclass_json
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message, pattern
@@ -552,3 +553,21 @@ async def test_accepted_older_version_starts_although_the_record_is_unreadable(t
     gate.readable_at = math.inf
     accept(gate, "1.0-1", "2.0-1")
     await gate.admit(unit("web"))
+
+
+async def test_operator_overrides_the_refusal_of_an_unreadable_record(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.readable_at, refusal = math.inf, requests.refusal_file(gate.config, "app")
+    for needed in ("2.0-1", "3.0-1"):  # The first permission does not cover the next upgrade.
+        gate.group.status.ClearField("comparison")
+        gate.differ({"version": "1.0-1"}, {"version": needed, "minimum": needed})
+        with pytest.raises(PermanentError, match="hasys data downgrade app"):
+            await gate.admit(unit("db"))
+        assert dataclass_json.decode(requests.Refusal, refusal.read_bytes()).needed == {"ledger": needed}
+        with anyio.move_on_after(60):
+            await gate.wait_for_repair(unit("db"))
+            pytest.fail("nothing has changed")
+        refusal.rename(requests.permission_file(gate.config, "app"))
+        assert await gate.wait_for_repair(unit("db"))
+        for name in ("db", "web"):
+            await gate.admit(unit(name))
