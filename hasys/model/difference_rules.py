@@ -38,8 +38,11 @@ SCRIPT_TEXT = "portable_names"
 Version 0.5.0 takes an unknown attribute for a difference, and a changed ``content`` would end stored acceptances. It
 ignores this attribute in everything except certificates, so scripts borrow it.
 """
-DATA_VERSIONS = ("minimum", "rejected")
-"""The attributes of a package that describe the group's data instead of a node. Only the Active reports them."""
+MINIMUM, REJECTED = VALIDITY
+"""The attributes of a package with the oldest version that the data admits, and the one that it has gone back from.
+
+Only the Active reports them. They borrow names that version 0.5.0 ignores in comparisons and acceptances.
+"""
 _RENEWAL_FRACTION = 0.1
 """Certificates whose ends are closer than this part of their lifetime were issued together, one for each node."""
 MAX_NAMED_SETTINGS = 4
@@ -93,7 +96,7 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
         low, high = sorted(_as_number(attributes.get("value", "")) or 0.0 for attributes in (first, second))
         return low >= high * _MEMORY_TOLERANCE
     return _has_same_content(first, second) and all(
-        first.get(name) == second.get(name) for name in {*first, *second} if name not in (*_CONTENT, *DATA_VERSIONS)
+        first.get(name) == second.get(name) for name in {*first, *second} if name not in _CONTENT
     )
 
 
@@ -202,14 +205,14 @@ def _as_number(text: str) -> float | None:
 def _is_abandoned(version: str, active: NodeFact) -> bool:
     """Return whether this is the version that the Active has gone back from, or a revision with the same migration."""
     is_rejected, is_current = (
-        not compare_versions(version, active[name], upstream_only=True) for name in ("rejected", "version")
+        not compare_versions(version, active[name], upstream_only=True) for name in (REJECTED, "version")
     )
-    return version == active["rejected"] or (is_rejected and not is_current)
+    return version == active[REJECTED] or (is_rejected and not is_current)
 
 
 def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
     versions = _contrast_attribute("version", active, standby)
-    if active["minimum"] and compare_versions(standby["version"], active["minimum"]) < 0:
+    if active[MINIMUM] and compare_versions(standby["version"], active[MINIMUM]) < 0:
         message = msg(
             "difference.too_old",
             "version {values}; a takeover must install the newer one first, or the service stays down. Accepting "
@@ -217,7 +220,7 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
             values=versions,
         )
         return Assessment(message, is_breaking=True, is_needed=True)
-    if active["rejected"] and _is_abandoned(standby["version"], active):
+    if active[REJECTED] and _is_abandoned(standby["version"], active):
         message = msg(
             "difference.abandoned",
             "version {values}, which was downgraded; a failover would migrate the data again, so downgrade {node} too",

@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
-from hasys.model.difference_rules import COVERAGE_PREFIXES, DATA_VERSIONS, VALIDITY, NodeFact, assess, get_script_text
+from hasys.model.difference_rules import COVERAGE_PREFIXES, VALIDITY, NodeFact, assess, get_script_text
 from hasys.model.protected_paths import is_within
 from hasys.v1 import objects_pb2 as pb
 
@@ -135,7 +135,7 @@ def fact_fingerprint(fact: pb.Fact) -> str:
 
     So are a package's hold and pins, which earlier releases did not report when they stored an acceptance.
     """
-    attributes = (item for item in fact.attributes.items() if item[0] not in ("hold", "pins", *DATA_VERSIONS))
+    attributes = (item for item in fact.attributes.items() if item[0] not in ("hold", "pins"))
     return _fingerprint(sorted(item for item in attributes if not item[0].startswith(("portable", *VALIDITY))))
 
 

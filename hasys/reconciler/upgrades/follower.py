@@ -11,6 +11,7 @@ from anyio import to_thread
 
 from hasys.api.schema import differences
 from hasys.config import NodeConfig
+from hasys.model.difference_rules import MINIMUM
 from hasys.model.package_versions import compare_versions
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.groups.supervision import is_in_maintenance
@@ -148,4 +149,4 @@ def _list_differences(group: pb.Group, node: str) -> Iterator[tuple[str, bool, _
         if item.node == node and item.key in stored and not item.acceptance and active in stored[item.key].nodes:
             theirs, own = (dict(stored[item.key].nodes[name].attributes) for name in (active, node))
             if "version" in theirs and "version" in own:
-                yield item.key.removeprefix(_PREFIX), stored[item.key].required or "minimum" in theirs, theirs, own
+                yield item.key.removeprefix(_PREFIX), stored[item.key].required or MINIMUM in theirs, theirs, own

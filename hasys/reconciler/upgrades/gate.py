@@ -16,6 +16,7 @@ from hasys.api.schema.differences import accepts_versions
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.difference_rules import MINIMUM, REJECTED
 from hasys.model.errors import HasysError
 from hasys.model.package_versions import compare_versions
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
@@ -139,7 +140,7 @@ class PackageGate:
             await self._measure_running(scope)
         gap = self._gaps.get(group, Gap())
         return {
-            name: {"minimum": data.minimum} | ({"rejected": data.rejected} if data.rejected else {})
+            name: {MINIMUM: data.minimum} | ({REJECTED: data.rejected} if data.rejected else {})
             for name in gap.installed
             if (data := gap.data[name]).minimum
         }
@@ -347,7 +348,7 @@ def _find_too_old(group: pb.Group, node: str) -> Refusal:
     for item in group.status.comparison.differences:
         name, facts = item.key.removeprefix("package:"), [fact.attributes for fact in item.nodes.values()]
         own = item.nodes[node].attributes.get("version") if node in item.nodes else None
-        if own and any(compare_versions(own, fact.get("minimum", own)) < 0 for fact in facts):
+        if own and any(compare_versions(own, fact.get(MINIMUM, own)) < 0 for fact in facts):
             newest = max((fact.get("version", own) for fact in facts), key=cmp_to_key(compare_versions))
             if not accepts_versions(group, node, name, own, newest):
                 installed[name], needed[name] = own, newest

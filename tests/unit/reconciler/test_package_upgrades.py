@@ -18,6 +18,7 @@ import pytest
 from hasys.api.schema import kinds
 from hasys.api.schema.differences import evaluate, fact_fingerprint, summarize
 from hasys.api.server import difference_updates
+from hasys.model.difference_rules import MINIMUM
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.upgrades import requests
@@ -423,7 +424,7 @@ async def test_standby_that_is_too_old_for_the_data_is_not_redundant_unless_that
 
 async def test_standby_follows_a_package_that_only_the_data_needs(tmp_path: Path) -> None:
     gate = Gate(tmp_path, "1.0-1", OLD, active="n2")  # Its directories are hidden, so it cannot read the record.
-    gate.differ({"version": "1.0-1"}, {"version": "2.0-1", "minimum": "2.0-1"})
+    gate.differ({"version": "1.0-1"}, {"version": "2.0-1", MINIMUM: "2.0-1"})
     gate.group.status.comparison.differences[0].required = False
     gate.update()
     await gate.follow(3 * VERSION_CHECK_SECONDS)
@@ -456,7 +457,7 @@ async def test_unreadable_record_refuses_only_a_version_that_is_known_to_be_too_
     gate.readable_at = math.inf
     await gate.admit(unit("web"))
     assert gate.events == ["PackageUpdateFailed"]
-    gate.differ({"version": "1.0-1"}, {"version": "2.0-1", "minimum": "2.0-1"})
+    gate.differ({"version": "1.0-1"}, {"version": "2.0-1", MINIMUM: "2.0-1"})
     with pytest.raises(PermanentError, match=pattern("upgrades.unreadable")):
         await gate.admit(unit("web"))
 
@@ -514,7 +515,7 @@ def test_first_record_orders_rpm_versions_by_the_rules_of_rpm(older: str, newer:
 
 
 def accept(gate: Gate, own: str, other: str) -> None:
-    gate.differ({"version": own}, {"version": other, "minimum": other})
+    gate.differ({"version": own}, {"version": other, MINIMUM: other})
     difference_updates.set_acceptances(gate.group, ["package:ledger"], pb.DifferenceAcceptance())
     gate.update()
 
@@ -560,7 +561,7 @@ async def test_operator_overrides_the_refusal_of_an_unreadable_record(tmp_path: 
     gate.readable_at, refusal = math.inf, requests.refusal_file(gate.config, "app")
     for needed in ("2.0-1", "3.0-1"):  # The first permission does not cover the next upgrade.
         gate.group.status.ClearField("comparison")
-        gate.differ({"version": "1.0-1"}, {"version": needed, "minimum": needed})
+        gate.differ({"version": "1.0-1"}, {"version": needed, MINIMUM: needed})
         with pytest.raises(PermanentError, match="hasys data downgrade app"):
             await gate.admit(unit("db"))
         assert dataclass_json.decode(requests.Refusal, refusal.read_bytes()).needed == {"ledger": needed}
@@ -571,3 +572,10 @@ async def test_operator_overrides_the_refusal_of_an_unreadable_record(tmp_path: 
         assert await gate.wait_for_repair(unit("db"))
         for name in ("db", "web"):
             await gate.admit(unit(name))
+
+
+async def test_leader_of_0_5_0_ignores_what_the_active_reports_about_the_data(tmp_path: Path) -> None:
+    """It leaves only these attributes out of both its comparison and its fingerprints."""
+    attributes = (await Gate(tmp_path, "1.0-1", NEW.lower("1.0-1", "a")).describe_data("app"))["ledger"]
+    assert sorted(attributes.values()) == ["1.0-1", "2.0-1"]
+    assert attributes.keys() <= {"portable_names", "not_before", "not_after"}
