@@ -14,13 +14,14 @@ import asyncio, sqlite3, asyncua
 database = sqlite3.connect("/var/lib/gateway/batches.db", isolation_level=None)
 database.execute("create table if not exists batches (name)")
 @asyncua.uamethod
-async def report(parent, name=""):
-    if name:
+async def report(parent, name):
+    if name != "all":
         database.execute("insert into batches values (?)", [name])
     return " ".join(name for name, in database.execute("select name from batches"))
 async def main():
     await (server := asyncua.Server()).init()
-    await server.nodes.objects.add_method(1, "Report", report, [], [asyncua.ua.VariantType.String])
+    text = asyncua.ua.Argument.scalar(asyncua.ua.NodeIds.String)
+    await server.nodes.objects.add_method(1, "Report", report, [text], [text])
     async with server:
         await asyncio.Event().wait()
 asyncio.run(main())
@@ -39,8 +40,8 @@ END
 systemctl enable gateway
 """
 _CLIENT = f"""
-list() {{ timeout 60 {_VENV}/bin/uacall -u opc.tcp://$server:4840 --timeout 10 -n i=85 -m 1:Report -t string "$@"; }}
-store() {{ list $1; }}
+store() {{ timeout 60 {_VENV}/bin/uacall -u opc.tcp://$server:4840 --timeout 10 -n i=85 -m 1:Report -t string $1; }}
+list() {{ store all; }}
 """
 _PIP = f"{_VENV}/bin/pip --no-cache-dir"
 _RELEASE = Release(
