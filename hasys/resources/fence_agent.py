@@ -25,7 +25,7 @@ from hasys.model.output_decoding import decode_output
 from hasys.model.text_file_decoding import decode
 from hasys.model.value_class import value_class
 from hasys.resources import disk_threads
-from hasys.util import async_commands, commands
+from hasys.util import async_commands, commands, launcher
 from hasys.util.async_commands import MAX_OUTPUT_BYTES
 from hasys.util.files import check_private, read_regular
 from hasys.util.install_hints import install_command
@@ -131,9 +131,10 @@ async def run_agent(program: str, options: dict[str, str], timeout: float) -> Ag
 
 
 async def _run(program: str, stdin: str, timeout: float) -> commands.Result:
+    argv = await disk_threads.access(program, launcher.command_for, program)
     # Each call has its own key, because an agent that hangs must not keep another node from being fenced.
     return await async_commands.run(
-        [program], timeout=timeout, check=False, stdin=stdin.encode(), environment=os.environ, key=object(),
+        argv, timeout=timeout, check=False, stdin=stdin.encode(), environment=os.environ, key=object(),
         merge_stderr=True, max_output_bytes=MAX_OUTPUT_BYTES, new_session=True,
     )  # fmt: skip
 
@@ -151,7 +152,7 @@ async def load(agent: str, secret_file: str) -> tuple[str, dict[str, str]]:
     """Return the path of the agent and its secret options. Raise :class:`FenceFailed`, also if a file hangs."""
     try:
         program = await disk_threads.access(agent, find_agent, agent)
-        await disk_threads.access(program, os.path.exists, program)  # Starting it would hang the event loop.
+        await disk_threads.access(program, os.path.exists, program)  # A device whose agent hangs is not tried.
         return program, await disk_threads.access(secret_file, read_secrets, Path(secret_file)) if secret_file else {}
     except disk_threads.AccessTimeout as e:
         raise FenceFailed(str(e)) from None

@@ -27,6 +27,7 @@ from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.output_decoding import decode_output
 from hasys.model.value_class import value_class
+from hasys.util import launcher
 
 Argv = Sequence[str | os.PathLike[str]]
 
@@ -320,7 +321,7 @@ def _spawn(argv: Argv, options: Options) -> subprocess.Popen[bytes]:
     output = subprocess.PIPE if options.get("capture", True) else None
     try:
         return subprocess.Popen(
-            argv,
+            argv if "before_exec" in options else [*launcher.command_for(argv[0]), *argv[1:]],
             bufsize=0,
             stdin=subprocess.PIPE if options.get("stdin") else subprocess.DEVNULL,
             stdout=output or (sys.stderr if options.get("merge_stderr") else None),

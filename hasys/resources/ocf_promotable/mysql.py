@@ -15,8 +15,9 @@ from pathlib import Path
 from hasys.api.schema.kinds.ocf_resource import is_standard_agent
 from hasys.model.coded_messages import msg, program_output
 from hasys.ocf.environment import SYSTEM_PATH
+from hasys.resources import disk_threads
 from hasys.resources.driver import TemporaryError
-from hasys.util import async_commands, commands
+from hasys.util import async_commands, commands, launcher
 
 QUERY_TIMEOUT_SECONDS = 10.0
 MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.2, 1.0
@@ -226,9 +227,10 @@ class Client:
     async def _query(self, host: str, statements: str, options: list[str]) -> ReplicaStatus:
         program, user = self.parameters.get("client_binary", "mysql"), self.parameters.get("replication_user", "root")
         # A password in an option file would take precedence over the one in the environment.
-        argv = [program, "--no-defaults", f"--host={host}", f"--user={user}", *options, "-e", statements]
+        arguments = ["--no-defaults", f"--host={host}", f"--user={user}", *options, "-e", statements]
         environment = {"PATH": SYSTEM_PATH, "MYSQL_PWD": self.parameters.get("replication_passwd", "")}
         try:
+            argv = [*await disk_threads.access(program, launcher.command_for, program), *arguments]
             result = await async_commands.run(argv, timeout=QUERY_TIMEOUT_SECONDS, check=False, environment=environment)
         except commands.CommandTimeout:
             cause: str = msg(

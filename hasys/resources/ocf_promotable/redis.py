@@ -14,7 +14,7 @@ from hasys.ocf.environment import SYSTEM_PATH
 from hasys.resources import disk_threads, read_budget
 from hasys.resources.driver import TemporaryError
 from hasys.resources.read_budget import ReadBudget
-from hasys.util import async_commands
+from hasys.util import async_commands, launcher
 from hasys.util.files import read_regular
 
 SAVE_TIMEOUT_SECONDS = 600.0
@@ -35,7 +35,8 @@ async def query(parameters: Mapping[str, str], *command: str, timeout: float) ->
     if passwords := [value for name, value in lines if name == "requirepass"]:
         environment["REDISCLI_AUTH"] = passwords[-1]
     socket = f"{parameters.get('rundir')}/{parameters.get('socket_name')}"
-    argv = parameters.get("client_bin", "redis-cli"), "-s", socket, *command
+    program = parameters.get("client_bin", "redis-cli")
+    argv = *await disk_threads.access(program, launcher.command_for, program), "-s", socket, *command
     return (await async_commands.run(argv, timeout=timeout, environment=environment)).stdout
 
 

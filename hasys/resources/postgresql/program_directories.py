@@ -12,7 +12,7 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
-from hasys.util import commands
+from hasys.util import commands, launcher
 
 LINK_PATTERN = "/usr/local/lib/hasys/postgresql-{}"
 """The symbolic link by which an administrator names the program directory of a version. It takes precedence."""
@@ -80,7 +80,7 @@ def command_as_owner(program: Path) -> list[str]:
     except OSError:  # Running the program reports the error.
         return [str(program)]
     if os.geteuid() != 0 or info.st_uid == 0:
-        return [str(program)]
+        return launcher.command_for(program)
     return ["setpriv", f"--reuid={info.st_uid}", f"--regid={info.st_gid}", "--clear-groups", "--", str(program)]
 
 
