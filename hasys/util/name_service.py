@@ -185,14 +185,29 @@ def setpriv_arguments(uid: int, gid: int, groups: Sequence[int]) -> list[str]:
 
 async def resolve_host(host: str, timeout: float) -> list[str]:
     """Return the addresses of a host, or none if the lookup has failed. Raise ``CommandError``, also for a timeout."""
-    with suppress(ValueError):
-        return [str(ipaddress.ip_address(host))]
-    if _is_local_first("hosts") and (addresses := _parse_hosts(_read("hosts")).get(host.lower())):
-        return list(addresses)
+    if addresses := _find_local_addresses(host):
+        return addresses
     result = await async_commands.run(
         ("getent", "--", "ahosts", host), timeout=timeout, check=False, wait_after_kill=False
     )
-    return list(dict.fromkeys(line.split()[0] for line in result.stdout.splitlines() if line.strip()))
+    return _parse_addresses(result.stdout)
+
+
+def find_addresses(host: str) -> list[str]:
+    """Return the addresses of a host, or none if the lookup has failed or timed out. The call blocks."""
+    return _find_local_addresses(host) or _parse_addresses(
+        commands.output_or_empty(("getent", "--", "ahosts", host), timeout=QUERY_SECONDS)
+    )
+
+
+def _find_local_addresses(host: str) -> list[str]:
+    with suppress(ValueError):
+        return [str(ipaddress.ip_address(host))]
+    return list(_parse_hosts(_read("hosts")).get(host.lower(), ())) if _is_local_first("hosts") else []
+
+
+def _parse_addresses(output: str) -> list[str]:
+    return list(dict.fromkeys(line.split()[0] for line in output.splitlines() if line.strip()))
 
 
 def _find_entry(database: str, key: str | int) -> list[str]:

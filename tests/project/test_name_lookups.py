@@ -10,7 +10,7 @@ from tests import ROOT
 
 DAEMON_CODE = (
     "api/server/**/*.py", "features/*/agent.py", "features/*/agent/**/*.py", "guard/**/*.py", "monitors/**/*.py",
-    "reconciler/**/*.py", "resources/**/*.py", "store/**/*.py",
+    "features/migration/adoption/**/*.py", "reconciler/**/*.py", "resources/**/*.py", "store/**/*.py",
 )  # fmt: skip
 LOOKUP = re.compile(
     r"^\s*(import|from) (pwd|grp|spwd)\b|\bshutil\.chown\b|\bos\.(getgrouplist|initgroups|path\.expanduser)\b"

@@ -63,6 +63,12 @@ async def test_local_entries_need_no_process(monkeypatch: pytest.MonkeyPatch, tm
     assert not calls.exists()
 
 
+def test_blocking_lookup_asks_a_process_for_a_remote_host(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    replace_name_service(monkeypatch, tmp_path, "echo '192.0.2.7 STREAM db'; echo '192.0.2.7 DGRAM'")
+    assert name_service.find_addresses("db") == ["192.0.2.7"]
+    assert name_service.find_addresses("localhost") == ["127.0.0.1", "::1"]
+
+
 @pytest.mark.parametrize("key", ["lee", "broken", "+", "5000", "--help"])
 def test_unknown_name_is_not_found(silence: Callable[[], None], key: str) -> None:
     with pytest.raises(KeyError):

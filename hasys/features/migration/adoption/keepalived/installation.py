@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import ipaddress
 import os
-import pwd
 import shutil
 import socket
 import stat
@@ -27,7 +26,7 @@ from hasys.features.migration.importing.keepalived.stop_script_detection import 
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.util import systemd
+from hasys.util import name_service, systemd
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 DEFAULT_UNIT = "keepalived.service"
@@ -87,7 +86,7 @@ class Installation:
 
 def _default_script_user() -> str:
     try:
-        return pwd.getpwnam("keepalived_script").pw_name
+        return name_service.find_user("keepalived_script").pw_name
     except KeyError:
         return "root"
 

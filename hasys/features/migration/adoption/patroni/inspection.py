@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ipaddress
 import json
-import socket
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -35,6 +34,7 @@ from hasys.resources.postgresql.local_instance_discovery import (
     query_setting,
     setpriv_prefix,
 )
+from hasys.util import name_service
 
 
 def inspect(inspection: Inspection) -> AdoptionPlan:
@@ -166,10 +166,7 @@ def _describe_member(
 
 
 def _resolve(host: str) -> tuple[str, ...]:
-    try:
-        return tuple(sorted({str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)}))
-    except (OSError, UnicodeError):
-        return ()
+    return tuple(sorted(name_service.find_addresses(host)))
 
 
 def locate_server(data: Path, name: str) -> PostgresCluster:
