@@ -425,7 +425,7 @@ async def test_locked_directory_does_not_hold_back_the_request_that_unlocks_it(m
     """A program that creates a file keeps its directory locked until the lost replica has been dropped."""
     unlocked = anyio.Event()
 
-    async def read_mount(function, paths):
+    async def read_mount(function, paths, limiter):
         await unlocked.wait()
         return True if function is mount_points.has_files else {}
 
@@ -435,3 +435,11 @@ async def test_locked_directory_does_not_hold_back_the_request_that_unlocks_it(m
             await supervisor._inspect_contents_and_owners(control_protocol.State(Role.WRITING))
         unlocked.set()
     assert supervisor._has_files
+
+
+async def test_inspection_takes_none_of_the_shared_threads(supervisor, monkeypatch):
+    shared, borrowed = anyio.to_thread.current_default_thread_limiter(), []
+    for name in ("has_files", "owner_names"):
+        monkeypatch.setattr(mount_points, name, lambda _: borrowed.append(shared.borrowed_tokens))
+    await supervisor._inspect_contents_and_owners(control_protocol.State(Role.RECEIVING))
+    assert borrowed == [0, 0]

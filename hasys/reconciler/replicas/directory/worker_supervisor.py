@@ -911,8 +911,10 @@ class WorkerSupervisor:
         excluded = {directory.spec.path: tuple(directory.spec.exclude) for directory in self.directories()}
 
         async def inspect() -> None:
-            has_files = await to_thread.run_sync(mount_points.has_files, excluded)
-            owners = await to_thread.run_sync(mount_points.owner_names, list(excluded))
+            # On a mount that hangs, each new generation would take another of the threads that all groups share.
+            limiter = anyio.CapacityLimiter(1)
+            has_files = await to_thread.run_sync(mount_points.has_files, excluded, limiter=limiter)
+            owners = await to_thread.run_sync(mount_points.owner_names, list(excluded), limiter=limiter)
             if key == self._inspected:
                 self._has_files, self._owners = has_files, owners
             done.set()
