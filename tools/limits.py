@@ -22,6 +22,7 @@ from hasys.reconciler.monitoring import monitor_manager
 from hasys.reconciler.network import connection_holds
 from hasys.resources import disk_threads, read_budget
 from hasys.resources.application import output_files, service_restart_supervisor
+from hasys.resources.scheduled_jobs import job_files
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
 from hasys.resources.virtual_ip.busy_connections import Activity
@@ -146,6 +147,10 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             f"{format_bytes(read_budget.MAX_BYTES)}; {read_budget.MAX_LINES:,}; {read_budget.MAX_INCLUDES:,}",
         ),
         ("One line of such a file", format_bytes(read_budget.MAX_LINE_BYTES)),
+        (
+            "Program of a scheduled job in a directory such as `/etc/cron.daily`",
+            format_bytes(job_files.MAX_PROGRAM_BYTES),
+        ),
         ("PID file or lock file of PostgreSQL", format_bytes(files.MAX_NOTE_BYTES)),
         (
             "Wait for a secret file, a key, a fence agent's file or the configuration of Redis",

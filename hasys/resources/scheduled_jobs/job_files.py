@@ -32,6 +32,8 @@ from hasys.resources.scheduled_jobs.conffiles import Conffiles
 from hasys.util import systemd
 from hasys.util.files import MAX_TEXT_BYTES, read_or_empty, read_regular, replace_file, replace_symlink
 
+MAX_PROGRAM_BYTES = 128 << 20
+"""The size up to which a job other than a crontab is read. One in /etc/cron.daily can be a large program."""
 _LINK_NOTE = "# hasys made this copy in place of a link to "
 _DEFAULT_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 
@@ -282,7 +284,7 @@ class JobFiles:
         path = self.path(name)
         if path.is_symlink() and self.machine.locate(name).is_off_limits:
             return ""
-        limit = MAX_TEXT_BYTES if names.is_crontab(name) else None  # A job in /etc/cron.daily can be a large program.
+        limit = MAX_TEXT_BYTES if names.is_crontab(name) else MAX_PROGRAM_BYTES
         try:
             return read_regular(path, limit).decode(errors="surrogateescape")
         except (FileNotFoundError, NotADirectoryError):  # After any other error, a caller would write an empty file.
@@ -340,7 +342,7 @@ class JobFiles:
         else:
             info = old.stat()
             mode, owner = stat.S_IMODE(info.st_mode), (info.st_uid, info.st_gid)
-            replace_file(new, read_regular(old, None), mode, owner=owner, policy_label=True)
+            replace_file(new, read_regular(old, MAX_PROGRAM_BYTES), mode, owner=owner, policy_label=True)
 
     def _set_unit_file(self, name: str, text: str) -> None:
         if text:

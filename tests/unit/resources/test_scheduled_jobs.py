@@ -129,6 +129,16 @@ def test_program_above_the_limit_for_text_is_taken_and_given_back(n1: Server) ->
     assert path.stat().st_size == MAX_TEXT_BYTES + 1
 
 
+def test_program_above_its_own_limit_is_left_in_place(n1: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.resources.scheduled_jobs.job_files.MAX_PROGRAM_BYTES", 1 << 20)
+    n1.write(name := "/etc/cron.daily/report", "\x7fELF")
+    os.truncate(path := n1.files.path(name), 2 << 20)
+    path.chmod(0o755)
+    with pytest.raises(OSError, match=pattern("files.too_large")):
+        n1.files.take([name])
+    assert path.stat().st_size == 2 << 20
+
+
 @pytest.mark.parametrize("reference", ["$SITE", "${SITE}", "${SITE:?}", "${SITE?not set}"])
 def test_job_is_taken_for_the_value_of_a_variable(n1: Server, reference: str) -> None:
     n1.write("/etc/crontab", f'SITE="/var/www"\n0 1 * * * root rm -r {reference}/cache\n')
