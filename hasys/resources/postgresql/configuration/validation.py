@@ -121,9 +121,12 @@ def _find_missing_file(cluster: PostgresCluster, values: Mapping[str, str]) -> s
     directory = next((path for path in candidates if (path / "plpgsql.so").exists()), None)
     if directory is None:
         return ""
+    # Both lists can have thousands of items, so only existing directories are searched, once for each library.
+    items = values.get("dynamic_library_path", "$libdir").replace("$libdir", str(directory)).split(":")
+    directories = {os.path.realpath(path) for item in set(items) if os.path.isdir(path := cluster.data / item)}
     for name in _LIBRARY_SETTINGS:
-        for library in (item.strip().strip('"') for item in _LIST_ITEM.findall(values.get(name, ""))):
-            search_path = [""] if "/" in library else values.get("dynamic_library_path", "$libdir").split(":")
+        for library in dict.fromkeys(item.strip().strip('"') for item in _LIST_ITEM.findall(values.get(name, ""))):
+            search_path = [""] if "/" in library else list(directories)
             if name == "local_preload_libraries" and "/" not in library:
                 search_path = ["$libdir/plugins"]
             paths = (os.path.join(item, library).replace("$libdir", str(directory)) for item in search_path)
