@@ -22,6 +22,7 @@ from hasys.reconciler.monitoring import monitor_manager
 from hasys.reconciler.network import connection_holds
 from hasys.resources import disk_threads, read_budget
 from hasys.resources.application import output_files, service_restart_supervisor
+from hasys.resources.postgresql import server as postgresql_server
 from hasys.resources.scheduled_jobs import job_files
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
@@ -157,9 +158,11 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             format_seconds(disk_threads.TIMEOUT_SECONDS),
         ),
         (
-            "Wait for a ConfigFile, or for the configuration files that PostgreSQL replicas share",
+            "Wait for a read of a ConfigFile, or for the configuration files that PostgreSQL replicas share",
             format_seconds(disk_threads.LONG_TIMEOUT_SECONDS),
         ),
+        ("Wait for PostgreSQL's log file at a start", format_seconds(disk_threads.TIMEOUT_SECONDS)),
+        ("Wait for that file at an exit", format_seconds(postgresql_server.START_LOG_TIMEOUT_SECONDS)),
         (
             "Beginning of a crontab, script or unit that is searched for jobs and dependencies",
             format_bytes(machine.MAX_TEXT_BYTES),
