@@ -21,7 +21,7 @@ Release: {release}
 Summary: a test
 License: MIT
 BuildArch: noarch
-Provides: /bin/sh
+Provides: /bin/sh /bin/bash
 %description
 a test
 %install

@@ -7,8 +7,8 @@ import errno
 import fcntl
 import os
 import sys
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -150,7 +150,7 @@ class Job:
             installed = self._read_packages(scope)
             tracker.observe(installed, has_data=True)
             gap, wrappers = tracker.measure(), Wrappers(self._config.run_dir)
-            if packages.uses_dpkg() and wrappers.close():
+            if wrappers.close():
                 wrappers.open(os.getpid(), units)
             for name, package in installed.items():
                 if name in gap.ahead:
@@ -165,9 +165,13 @@ class Job:
                             )
                         )
                     if script := packages.find_script(name, package):
-                        self._run_script(name, package, wrappers.write_with_data(script, gap.data[name].configured))
+                        wrapper = wrappers.write_with_data(script, gap.data[name].configured)
+                        self._run_script(name, package, [wrapper, "configure"], _describe_to_script(name, package))
+                    for program, code in packages.read_scriptlets(name, package):
+                        if program != "<lua>":  # The argument counts the installed versions, so it means an upgrade.
+                            self._run_script(name, package, [wrappers.write_scriptlet(program, code), "2"], {})
                     tracker.finish(name, package.version)
-        if self.changes:  # A script may have activated the triggers of other packages.
+        if self.changes and packages.uses_dpkg():  # A script may have activated the triggers of other packages.
             options = commands.Options(environment=installer.environment(), capture=False)
             commands.run(
                 ["dpkg", "--triggers-only", "--pending"], timeout=commands.UNTIL_STALLED, check=False, **options
@@ -187,17 +191,12 @@ class Job:
         states = (systemd.show(unit, "ActiveState")["ActiveState"] for unit in scope.list_started_units(self._records))
         return "activating" not in states
 
-    def _run_script(self, name: str, package: Installed, wrapper: Path) -> None:
-        """Call the script with the variables that dpkg(1) defines for it."""
-        version = "".join(dpkg.version for dpkg in packages.read_installed(["dpkg"]).values())
-        variables = {
-            "DPKG_MAINTSCRIPT_PACKAGE": name, "DPKG_MAINTSCRIPT_ARCH": package.architecture,
-            "DPKG_MAINTSCRIPT_NAME": "postinst", "DPKG_MAINTSCRIPT_PACKAGE_REFCOUNT": "1", "DPKG_ROOT": "",
-            "DPKG_ADMINDIR": str(packages.DPKG_DIR), "DPKG_RUNNING_VERSION": version,
-        }  # fmt: skip
+    def _run_script(
+        self, name: str, package: Installed, argv: Sequence[str | Path], variables: Mapping[str, str]
+    ) -> None:
         options = commands.Options(environment={**installer.environment(), **variables}, capture=False, cwd="/")
         listed = _list({name: package.version})
-        if commands.run([wrapper, "configure"], timeout=commands.UNTIL_STALLED, check=False, **options).status:
+        if commands.run(argv, timeout=commands.UNTIL_STALLED, check=False, **options).status:
             refusal = requests.refusal_file(self._config, self._request.group)
             replace_file(refusal, _encode_failed_script(name, package), durable=False)
             raise Refused(
@@ -211,20 +210,21 @@ class Job:
                     group=self._request.group,
                 )
             )
-        self.changes.append(msg("upgrades.script_ran", "ran the postponed script of {packages}", packages=listed))
+        change = msg("upgrades.script_ran", "ran the postponed script of {packages}", packages=listed)
+        if change not in self.changes:  # An RPM package can have two.
+            self.changes.append(change)
 
     @contextmanager
     def _acting_as_dpkg(self) -> Iterator[bool]:
         """Exclude package managers, and let scripts stop and start the group's units. Yield False if one is running."""
-        if not packages.uses_dpkg():
-            yield True
-            return
-        with (packages.DPKG_DIR / "lock-frontend").open("a") as lock:
-            try:
-                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except (BlockingIOError, PermissionError):
-                yield False
-                return
+        with ExitStack() as stack:
+            if packages.uses_dpkg():  # The agent knows of a running dnf through the hook.
+                lock = stack.enter_context((packages.DPKG_DIR / "lock-frontend").open("a"))
+                try:
+                    fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                except (BlockingIOError, PermissionError):
+                    yield False
+                    return
             upgrade = PackageUpgrade(self._config, print)
             upgrade.begin([os.getpid()])
             try:
@@ -359,6 +359,16 @@ def _is_own(name: str, package: Installed, noted: notes.Notes, group: pb.Group) 
         or (installer.read_pins(name, package) and name not in noted.copied_pins)
         or any(item.key == f"package:{name}" and item.acceptance for item in differences.evaluate(group))
     )
+
+
+def _describe_to_script(name: str, package: Installed) -> dict[str, str]:
+    """Return the variables that dpkg(1) defines for a script."""
+    version = "".join(dpkg.version for dpkg in packages.read_installed(["dpkg"]).values())
+    return {
+        "DPKG_MAINTSCRIPT_PACKAGE": name, "DPKG_MAINTSCRIPT_ARCH": package.architecture,
+        "DPKG_MAINTSCRIPT_NAME": "postinst", "DPKG_MAINTSCRIPT_PACKAGE_REFCOUNT": "1", "DPKG_ROOT": "",
+        "DPKG_ADMINDIR": str(packages.DPKG_DIR), "DPKG_RUNNING_VERSION": version,
+    }  # fmt: skip
 
 
 def _check_restricted(name: str, has_succeeded: bool) -> None:

@@ -27,6 +27,10 @@ _DPKG_FORMAT = (
     r"${Architecture}\n"
 )
 _RPM_FORMAT = r"%{NAME}\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\t%{SOURCERPM}\t%{ARCH}\n"
+_SEPARATOR = "\x1e"
+_SCRIPTLET_FORMAT = "".join(
+    f"[%{{{tag}PROG}} ]{_SEPARATOR}%|{tag}?{{%{{{tag}}}}}|{_SEPARATOR}" for tag in ("POSTIN", "POSTTRANS")
+)
 _COMPLETE_STATES = ("installed", "triggers-pending", "triggers-awaited")
 _UNIT_DIRECTORIES = ("/lib/systemd/system", "/usr/lib/systemd/system", "/etc/systemd/system")
 _DATABASE_UNITS = {"mysql": ("mariadb", "mysql"), "pgsql": ("postgresql",)}
@@ -128,6 +132,15 @@ def find_script(name: str, package: Installed) -> Path | None:
     return next((file for file in files if file.exists()), None)
 
 
+def read_scriptlets(name: str, package: Installed) -> list[tuple[str, str]]:
+    """Return the interpreter and the code of an RPM package's %post and %posttrans. Only rpm itself can run Lua."""
+    if uses_dpkg():
+        return []
+    argv = ("rpm", "--query", f"--queryformat={_SCRIPTLET_FORMAT}", "--", f"{name}-{package.version}")
+    fields = commands.run(argv, timeout=_TIMEOUT_SECONDS).stdout.split(_SEPARATOR)
+    return [(program.strip(), code) for program, code in (fields[:2], fields[2:4]) if code]
+
+
 def list_database_upgrades(name: str) -> list[Path]:
     """Return the directories with the upgrades that dbconfig-common applies for a package."""
     return sorted(DBCONFIG_SHARE.glob(f"*/{name}/upgrade*"))
@@ -136,7 +149,8 @@ def list_database_upgrades(name: str) -> list[Path]:
 def digest_scripts(name: str, package: Installed) -> str:
     """Identify the code with which a package could migrate data, apart from comments and its own version."""
     script = find_script(name, package)
-    lines = read_or_empty(script).replace(package.version.encode(), b"").splitlines() if script else []
+    text = read_or_empty(script) if script else "\n".join(code for _, code in read_scriptlets(name, package)).encode()
+    lines = text.replace(package.version.encode(), b"").splitlines()
     code = [line for line in lines if line.strip() and not line.lstrip().startswith(b"#")]
     upgrades = sorted(bytes(file) for directory in list_database_upgrades(name) for file in directory.rglob("*"))
     return hashlib.sha256(b"\n".join((*code, *upgrades))).hexdigest()[:12]

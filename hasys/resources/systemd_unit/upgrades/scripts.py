@@ -111,6 +111,10 @@ class Wrappers:
         text = _WITHOUT_DATA.format(script=copy, isolate=isolate, on_failure=_words([on_failure]))
         return self._write(f"wrappers/{script.name}", text)
 
+    def write_scriptlet(self, program: str, code: str) -> Path:
+        """Return a program that runs a scriptlet of an RPM package."""
+        return self._write("scriptlet", code, program)
+
     def cover(self, script: Path, wrapper: Path) -> None:
         """Make dpkg run a wrapper instead of the script."""
         (self._directory / f"{script.name}.covered").symlink_to(script)
@@ -137,10 +141,10 @@ class Wrappers:
                 (directory / file.name).symlink_to(file)
         return Path(shutil.copy(script, directory))
 
-    def _write(self, name: str, text: str) -> Path:
+    def _write(self, name: str, text: str, program: str = "/bin/sh") -> Path:
         file = self._directory / name
         file.parent.mkdir(exist_ok=True)
-        replace_file(file, os.fsencode(f"#!/bin/sh\n{text}"), 0o755, durable=False)
+        replace_file(file, os.fsencode(f"#!{program}\n{text}"), 0o755, durable=False)
         return file
 
 

@@ -128,7 +128,7 @@ class Tracker:
                         if own.is_on_data and name in lowered:
                             data[name] = data[name].lower(package.version, digest)
                         data[name] = data[name].pass_over(package, digest).meet(package.version, digest)
-                        has_script = packages.find_script(name, package) is not None
+                        has_script = packages.find_script(name, package) or packages.read_scriptlets(name, package)
                         if package.is_complete and (not has_script or (own.is_on_data and name in finished)):
                             data[name] = data[name].finish(package.version)
             kept = {name: version for name, version in own.downgraded.items() if not order.get(name)}

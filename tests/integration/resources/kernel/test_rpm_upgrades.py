@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.reconciler.upgrades.requests import FOLLOW, RESTRICT, REVERT, Restriction
+from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, REVERT, Restriction
 from tests.support.cli.fixtures import cluster_dir, hasys  # noqa: F401
 from tests.support.messages import has_message
 from tests.support.rpm_nodes import HAS_PROGRAMS, RpmNode, RpmSite
@@ -96,3 +96,29 @@ def test_standby_copies_and_removes_version_locks(site: RpmSite, nodes: Nodes, l
     n2.upgrade()
     assert n2.package == "1.0-1"
     assert (n2.request(RESTRICT, restrictions={"ledger": Restriction(False, "", pins)}).problem, n2.locks) == ("", [])
+
+
+def test_scriptlet_of_standby_runs_once_on_the_data(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    assert has_message(n2.upgrade(), "package_hook.changes_kept")
+    assert (n2.package, site.migrations) == ("2.0-1", [])
+    assert (n2.take_over(n1), site.migrations) == ("", ONCE)
+    n1.upgrade()
+    assert (n1.take_over(n2), site.migrations) == ("", ONCE)
+
+
+def test_release_with_another_scriptlet_excludes_the_older_one(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("1.0-2", "true")
+    n1.upgrade()
+    assert has_message(n2.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+
+
+def test_postponed_scriptlet_that_fails_is_reported_and_repeated(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("1:2.0-1", f"%posttrans -p /bin/bash\n[[ -e {site.data}/repaired ]]")
+    n2.upgrade()
+    assert has_message(n2.take_over(n1), "upgrades.script_failed")
+    (site.data / "repaired").touch()
+    assert n2.request(MIGRATE).problem == ""
