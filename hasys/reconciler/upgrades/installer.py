@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+import tempfile
+from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from hasys.comparison.pins import APT_PREFERENCES, SEPARATOR, describe_pins
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.resources.systemd_unit.upgrades import notes, packages
-from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE
+from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE, shield_data
 from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util import commands
 from hasys.util.files import PUBLIC_MODE, replace_file
@@ -30,6 +31,7 @@ _APT = (
     "apt-get", "--yes", "--quiet", "-oAcquire::Retries=0", "-oAcquire::http::Timeout=15",
     "-oAcquire::https::Timeout=15", "-oDpkg::Use-Pty=false", "-oDpkg::Options::=--force-confold",
 )  # fmt: skip
+_DNF = ("dnf", "--assumeyes", "--refresh", "--setopt=*.skip_if_unavailable=True")
 _NAME, _VERSION = re.compile(r"[A-Za-z0-9][\w+.-]*"), re.compile(r"[0-9A-Za-z][\w+.:~^-]*")
 
 
@@ -45,9 +47,12 @@ def format_command(versions: Mapping[str, str]) -> str:
     return install_command(*_select(versions))
 
 
-def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool) -> None:
+def install(
+    versions: Mapping[str, str], data: Sequence[str], *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool
+) -> None:
     """Try to install exactly these versions from this node's repositories.
 
+    ``data`` are the mount points of the group. During a takeover they are writable, and may be migrated already.
     The caller checks the result, and restores the holds, because dpkg ends that of each package that it installs.
     """
     if not all(_NAME.fullmatch(name) and _VERSION.fullmatch(version) for name, version in versions.items()):
@@ -56,7 +61,9 @@ def install(versions: Mapping[str, str], *, overrides_holds: bool, is_takeover: 
         return
     if not packages.uses_dpkg():
         unlock = ["--disableplugin=versionlock"] * overrides_holds
-        _run("dnf", "--assumeyes", "--refresh", *unlock, "downgrade" if is_downgrade else "upgrade", *_select(versions))
+        with tempfile.TemporaryDirectory() as layers:
+            shield = shield_data(data, Path(layers)) if is_takeover else []
+            _run(*shield, *_DNF, *unlock, "downgrade" if is_downgrade else "upgrade", *_select(versions))
         return
     extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
     command = [*_APT, "install", "--no-remove", "--only-upgrade", *["--allow-change-held-packages"] * overrides_holds]
@@ -74,7 +81,7 @@ def list_available(name: str, package: Installed) -> list[str]:
     if package.is_held or not _NAME.fullmatch(name):
         return []
     if not packages.uses_dpkg():
-        query = ("dnf", "--quiet", "repoquery", "--queryformat=%{evr}\n", name)
+        query = (*_DNF, "--quiet", "repoquery", "--queryformat=%{evr}\n", name)
         return commands.output_or_empty(query, timeout=_QUERY_TIMEOUT_SECONDS).split()
     policy = commands.output_or_empty(("apt-cache", "policy", name), timeout=_QUERY_TIMEOUT_SECONDS)
     priorities = {version: int(number) for version, number in re.findall(r"(?m)^ [ *]{3} (\S+) (-?\d+)$", policy)}

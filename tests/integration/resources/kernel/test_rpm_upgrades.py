@@ -122,3 +122,23 @@ def test_postponed_scriptlet_that_fails_is_reported_and_repeated(site: RpmSite, 
     assert has_message(n2.take_over(n1), "upgrades.script_failed")
     (site.data / "repaired").touch()
     assert n2.request(MIGRATE).problem == ""
+
+
+def test_installation_at_a_takeover_does_not_migrate_again(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    assert (n2.take_over(n1), n2.package, site.migrations) == ("", "2.0-1", ONCE)
+
+
+@pytest.mark.parametrize("offered", ["2.0-1", "2.0-2"])
+def test_takeover_does_not_need_the_other_repositories(site: RpmSite, nodes: Nodes, offered: str) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    site.withdraw()
+    site.publish(offered)
+    (n2.root / "etc/dnf/repos/gone.repo").write_text(
+        f"[gone]\nname=gone\nbaseurl=file://{site.directory}/gone\nskip_if_unavailable=False\n"
+    )
+    assert (n2.take_over(n1), n2.package) == ("", offered)
