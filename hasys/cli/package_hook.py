@@ -61,10 +61,11 @@ def main() -> int:
     """Run the action in ``sys.argv``."""
     parser = argparse.ArgumentParser(description="Tell this node that dpkg is running. For internal use only.")
     parser.add_argument("config", type=Path)
-    parser.add_argument("action", choices=("begin", "end", "configured"))
+    parser.add_argument("action", choices=("begin", "end", "configured", "announce"))
     parser.add_argument("pids", type=int, nargs="*", help="the PID of dpkg")
     parser.add_argument("--frontend", action="store_true", help="the front end, such as apt, has finished")
     parser.add_argument("--package", default="", help="the package whose script has succeeded")
+    parser.add_argument("--file", action="append", default=[], help="NAME=PATH of an RPM file that dnf will install")
     args = parser.parse_args()
     has_frontend = args.frontend or (args.action == "begin" and "DPKG_FRONTEND_LOCKED" in os.environ)
     try:
@@ -73,6 +74,8 @@ def main() -> int:
             _begin(config, pids)
         elif args.action == "end":
             _end(config, pids, is_frontend=args.frontend)
+        elif args.action == "announce":
+            VersionHook(config, _print).announce(dict(file.split("=", 1) for file in args.file))
         else:
             VersionHook(config, _print).finish(args.package)
     except (HasysError, OSError) as error:

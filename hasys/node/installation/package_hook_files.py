@@ -45,6 +45,11 @@ class Hasys(dnf.Plugin):
             atexit.register(self.transaction)
             subprocess.call({begin!r}, shell=True)
 
+    def pre_transaction(self):
+        if self.has_begun:
+            files = [package.name + "=" + package.localPkg() for package in self.base.transaction.install_set]
+            subprocess.call(["sh", "-c", {announce!r}, "sh"] + ["--file=" + file for file in files])
+
     def transaction(self):
         if self.has_begun:
             self.has_begun = False
@@ -69,7 +74,8 @@ def _note(config: NodeConfig) -> str:
 def render_dnf_plugin(config: NodeConfig) -> str:
     """Return the source of the plugin for dnf."""
     begin, end = (hook_command(config, f"{action} $PPID") for action in ("begin", "end"))
-    return _DNF_PLUGIN.format(note=_note(config), name=f"hasys-{config.instance}", begin=begin, end=end)
+    announce, name = hook_command(config, 'announce "$@"'), f"hasys-{config.instance}"
+    return _DNF_PLUGIN.format(note=_note(config), name=name, begin=begin, announce=announce, end=end)
 
 
 def render_files(config: NodeConfig) -> dict[str, str]:

@@ -36,7 +36,15 @@ class VersionHook:
         for scope in self._scopes:
             with self._tracking(scope) as tracker:
                 has_data = bool(self._started[scope.name])
+                tracker.retract(self._packages[scope.name] if has_data and not begins_run else {})
                 tracker.observe(self._packages[scope.name], has_data=has_data, begins_run=begins_run)
+
+    def announce(self, files: Mapping[str, str]) -> None:
+        """Record the versions of these RPM files, by package. Unlike dpkg, rpm runs their scripts without a pause."""
+        for scope in self._scopes:
+            if self._started[scope.name] and (names := files.keys() & self._packages[scope.name]):
+                with self._tracking(scope) as tracker:
+                    tracker.announce({name: packages.read_file(files[name]) for name in names})
 
     def finish(self, name: str) -> None:
         """Record that the script of a package has succeeded. dpkg may go on for minutes before it ends its run."""

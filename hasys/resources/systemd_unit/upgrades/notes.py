@@ -31,6 +31,8 @@ class Notes:
     """The version of each package that hasys has last installed here. Only this one may hasys take back."""
     lifted_holds: tuple[str, ...] = ()
     """The holds that an installation by hasys may have ended, until it has restored them."""
+    announced: Mapping[str, DataVersion] = field(default_factory=dict)
+    """What the data had seen of each package before the running dnf announced a new version."""
     copied_holds: tuple[str, ...] = ()
     copied_pins: tuple[str, ...] = ()
     group: str = ""

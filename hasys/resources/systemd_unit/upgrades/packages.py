@@ -68,6 +68,12 @@ def read_installed(names: Collection[str] | None = None) -> dict[str, Installed]
     return found
 
 
+def read_file(file: str) -> Installed:
+    """Describe the package in an RPM file. Raises ``OSError``."""
+    version = _query_rpm("%{EPOCHNUM}:%{VERSION}-%{RELEASE}", "--package", "--", file).removeprefix("0:")
+    return Installed(version, "", is_complete=False, file=file)
+
+
 def find_packages(scope: Scope, installed: Mapping[str, Installed], known: Collection[str]) -> list[str]:
     """Return the group's packages in the order for their scripts, in which database servers come first.
 
@@ -136,8 +142,8 @@ def read_scriptlets(name: str, package: Installed) -> list[tuple[str, str]]:
     """Return the interpreter and the code of an RPM package's %post and %posttrans. Only rpm itself can run Lua."""
     if uses_dpkg():
         return []
-    argv = ("rpm", "--query", f"--queryformat={_SCRIPTLET_FORMAT}", "--", f"{name}-{package.version}")
-    fields = commands.run(argv, timeout=_TIMEOUT_SECONDS).stdout.split(_SEPARATOR)
+    selection = ("--package", "--", package.file) if package.file else ("--", f"{name}-{package.version}")
+    fields = _query_rpm(_SCRIPTLET_FORMAT, *selection).split(_SEPARATOR)
     return [(program.strip(), code) for program, code in (fields[:2], fields[2:4]) if code]
 
 
@@ -154,6 +160,12 @@ def digest_scripts(name: str, package: Installed) -> str:
     code = [line for line in lines if line.strip() and not line.lstrip().startswith(b"#")]
     upgrades = sorted(bytes(file) for directory in list_database_upgrades(name) for file in directory.rglob("*"))
     return hashlib.sha256(b"\n".join((*code, *upgrades))).hexdigest()[:12]
+
+
+def _query_rpm(template: str, *selection: str) -> str:
+    """dnf has checked the signature of a file, as far as the administrator wants that."""
+    argv = ("rpm", "--query", "--nosignature", f"--queryformat={template}", *selection)
+    return commands.run(argv, timeout=_TIMEOUT_SECONDS).stdout
 
 
 def _query(*argv: str) -> list[str]:

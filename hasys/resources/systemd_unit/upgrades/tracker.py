@@ -137,6 +137,23 @@ class Tracker:
             own.seen = {**own.seen, **installed}  # A removal may be the first half of a downgrade.
             own.is_on_data = has_data if begins_run else own.is_on_data and has_data
 
+    def announce(self, incoming: Mapping[str, Installed]) -> None:
+        """Record that these versions are about to touch the data."""
+        with notes.editing(self._data_dir, self.scope.uid) as own, self._editing(own) as data:
+            own.announced = {name: data[name] for name in incoming.keys() & data.keys()}
+            for name in own.announced:
+                data[name] = data[name].meet(incoming[name].version, packages.digest_scripts(name, incoming[name]))
+
+    def retract(self, installed: Mapping[str, Installed]) -> None:
+        """Forget the announcement, and undo it for those ``installed`` packages that rpm has left unchanged."""
+        with notes.editing(self._data_dir, self.scope.uid) as own:
+            before, own.announced = own.announced, {}
+            if unchanged := [name for name in before if name in installed and installed[name] == own.seen.get(name)]:
+                with self._editing(own) as data:
+                    for name in unchanged:  # The group may have been on another node meanwhile, and migrated there.
+                        if data[name].configured == before[name].configured:
+                            data[name] = before[name]
+
     def finish(self, name: str, version: str) -> None:
         """Record that the script of a package has finished on the data."""
         with notes.editing(self._data_dir, self.scope.uid) as own, self._editing(own) as data:

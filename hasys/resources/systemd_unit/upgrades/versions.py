@@ -20,6 +20,8 @@ class Installed:
     is_held: bool = False
     source: str = ""
     architecture: str = ""
+    file: str = ""
+    """The RPM file of a package that is about to be installed."""
 
 
 @dataclass(frozen=True, slots=True)

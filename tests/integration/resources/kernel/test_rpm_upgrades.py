@@ -142,3 +142,19 @@ def test_takeover_does_not_need_the_other_repositories(site: RpmSite, nodes: Nod
         f"[gone]\nname=gone\nbaseurl=file://{site.directory}/gone\nskip_if_unavailable=False\n"
     )
     assert (n2.take_over(n1), n2.package) == ("", offered)
+
+
+def test_old_version_is_excluded_although_dnf_has_died_after_the_migration(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", f"if mkdir {site.directory}/died; then kill -KILL $PPID; fi")
+    n1.upgrade(check=False)
+    assert site.migrations == ONCE
+    assert has_message(n2.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+    assert (n2.take_over(n1), n2.package) == ("", "2.0-1")
+
+
+def test_package_that_rpm_has_not_installed_does_not_exclude_the_old_version(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", "%pre\nfalse")
+    n1.upgrade(check=False)
+    assert (n1.package, n2.request(ADMIT, may_install=False).problem) == ("1.0-1", "")
