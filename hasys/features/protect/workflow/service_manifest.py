@@ -38,7 +38,8 @@ done
 A server with a wildcard socket otherwise replies from the node's own address, and its clients drop such replies. The
 kernel removes the routes together with the virtual IP, so a fence leaves only a rule without effect on that network.
 """
-_CHECK_ROUTES = 'ip -4 route show table "$1" | grep -qF " src $0"'
+_CHECK_ROUTES = 'test -n "$HASYS_DRILL" || ip -4 route show table "$1" | grep -qF " src $0"'
+"""A drill has only the loopback device, and so no route to copy."""
 _UNROUTE_REPLIES = (
     'while ip rule delete table "$0" 2>/dev/null; do :; done; ip route flush table "$0" 2>/dev/null; true'
 )

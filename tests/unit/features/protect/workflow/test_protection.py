@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from ipaddress import ip_interface
 
 import pytest
@@ -46,6 +47,13 @@ def render(nodes: list[str], addresses: GroupAddresses | None) -> dict[str, pb.O
 def group(**status: object) -> pb.Group:
     nodes = [pb.GroupNode(name="n2", priority=90), pb.GroupNode(name="n1", priority=100)]
     return pb.Group(metadata={"name": "db"}, spec={"nodes": nodes}, status=status)
+
+
+@pytest.mark.parametrize(("drill", "status"), [("", 1), ("1", 0)])
+def test_only_a_drill_passes_without_the_routes_of_replies(drill: str, status: int) -> None:
+    command = render(["n1", "n2"], GroupAddresses(ADDRESS))["dns-routes"].monitor.spec.script.command
+    environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HASYS_DRILL": drill}
+    assert subprocess.run(list(command), env=environment, check=False, capture_output=True).returncode == status
 
 
 def test_service_starts_after_its_files_and_address() -> None:
