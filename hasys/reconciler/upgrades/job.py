@@ -148,7 +148,7 @@ class Job:
             if not (units := scope.list_started_units(self._records)):
                 return  # The group has left this node.
             installed = self._read_packages(scope)
-            tracker.observe(installed, has_data=True)
+            tracker.observe(installed, has_data=True, migrates=True)
             gap, wrappers = tracker.measure(), Wrappers(self._config.run_dir)
             if wrappers.close():
                 wrappers.open(os.getpid(), units)

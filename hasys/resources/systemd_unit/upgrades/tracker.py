@@ -106,8 +106,15 @@ class Tracker:
         installed = {name: package for name, package in gap.installed.items() if f"package:{name}" in keys}
         return replace(gap, installed=installed)
 
-    def observe(self, installed: Mapping[str, Installed], *, has_data: bool, begins_run: bool = False) -> None:
-        """Take note of the group's packages. With ``has_data``, they count as having touched the data from now on."""
+    def observe(
+        self, installed: Mapping[str, Installed], *, has_data: bool, begins_run: bool = False, migrates: bool = False
+    ) -> None:
+        """Take note of the group's packages. With ``has_data``, they count as having touched the data from now on.
+
+        A start notes every newer package. One that is new when a run begins or the job ``migrates`` was therefore
+        installed on the running group without the hook, and rpm has run its scriptlets there.
+        """
+        is_unhooked = (begins_run or migrates) and not packages.uses_dpkg()
         with notes.editing(self._data_dir, self.scope.uid) as own:
             before = {name: own.seen.get(name, package) for name, package in installed.items()}
             order = {
@@ -129,7 +136,8 @@ class Tracker:
                             data[name] = data[name].lower(package.version, digest)
                         data[name] = data[name].pass_over(package, digest).meet(package.version, digest)
                         has_script = packages.find_script(name, package) or packages.read_scriptlets(name, package)
-                        if package.is_complete and (not has_script or (own.is_on_data and name in finished)):
+                        has_run = (own.is_on_data or is_unhooked) and name in finished
+                        if package.is_complete and (not has_script or has_run):
                             data[name] = data[name].finish(package.version)
             kept = {name: version for name, version in own.downgraded.items() if not order.get(name)}
             own.downgraded = kept | {name: before[name].version for name in lowered}

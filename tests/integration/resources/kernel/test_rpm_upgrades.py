@@ -158,3 +158,14 @@ def test_package_that_rpm_has_not_installed_does_not_exclude_the_old_version(sit
     site.publish("2.0-1", "%pre\nfalse")
     n1.upgrade(check=False)
     assert (n1.package, n2.request(ADMIT, may_install=False).problem) == ("1.0-1", "")
+
+
+@pytest.mark.parametrize("is_dnf_next", [False, True])
+def test_scriptlet_that_ran_on_the_active_without_the_hook_is_not_repeated(
+    site: RpmSite, nodes: Nodes, is_dnf_next: bool
+) -> None:
+    n1, _ = nodes
+    n1.sh(f"rpm --upgrade {site.publish('2.0-1')}")
+    if is_dnf_next:
+        n1.sh("echo n | dnf remove ledger", check=False)
+    assert (n1.request(MIGRATE).problem, site.migrations) == ("", ONCE)
