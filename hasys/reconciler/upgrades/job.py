@@ -8,7 +8,7 @@ import fcntl
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -217,14 +217,12 @@ class Job:
     @contextmanager
     def _acting_as_dpkg(self) -> Iterator[bool]:
         """Exclude package managers, and let scripts stop and start the group's units. Yield False if one is running."""
-        with ExitStack() as stack:
-            if packages.uses_dpkg():  # The agent knows of a running dnf through the hook.
-                lock = stack.enter_context((packages.DPKG_DIR / "lock-frontend").open("a"))
-                try:
-                    fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                except (BlockingIOError, PermissionError):
-                    yield False
-                    return
+        with packages.find_lock().open("a") as lock:
+            try:
+                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except (BlockingIOError, PermissionError):
+                yield False
+                return
             upgrade = PackageUpgrade(self._config, print)
             upgrade.begin([os.getpid()])
             try:

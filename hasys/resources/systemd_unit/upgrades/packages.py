@@ -48,6 +48,13 @@ def uses_dpkg() -> bool:
     return detect_package_manager() == APT
 
 
+def find_lock() -> Path:
+    """Return the file whose lock excludes package managers. Raises ``OSError``."""
+    if uses_dpkg():
+        return DPKG_DIR / "lock-frontend"
+    return Path(commands.run(("rpm", "--eval", "%{_rpmlock_path}"), timeout=_TIMEOUT_SECONDS).stdout.strip())
+
+
 def read_installed(names: Collection[str] | None = None) -> dict[str, Installed]:
     """Return those of the packages that are at least unpacked, by default all. Raises ``OSError``."""
     if names is not None and not names:

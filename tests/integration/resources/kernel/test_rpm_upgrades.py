@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 from pathlib import Path
 
@@ -169,3 +170,10 @@ def test_scriptlet_that_ran_on_the_active_without_the_hook_is_not_repeated(
     if is_dnf_next:
         n1.sh("echo n | dnf remove ledger", check=False)
     assert (n1.request(MIGRATE).problem, site.migrations) == ("", ONCE)
+
+
+def test_postponed_scriptlets_wait_for_the_lock_of_rpm(nodes: Nodes) -> None:
+    n1, _ = nodes
+    with (n1.root / "var/lib/rpm/.rpm.lock").open("a") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)
+        assert n1.request(MIGRATE).is_postponed
