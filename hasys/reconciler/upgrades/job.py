@@ -83,6 +83,8 @@ class Job:
     def _admit(self, tracker: Tracker) -> None:
         """Make sure that no package is too old for the data, and record the newer ones before they start."""
         group, gap = self._request.group, tracker.measure()
+        if gap.too_old and not packages.uses_dpkg():  # Do not undo a downgrade that the hook has missed.
+            tracker.observe({name: gap.installed[name] for name in gap.too_old}, has_data=False)
         refusal, permission = (find(self._config, group) for find in (requests.refusal_file, requests.permission_file))
         permitted = read_or_empty(permission)
         is_allowed = permitted == _encode_refusal(gap)

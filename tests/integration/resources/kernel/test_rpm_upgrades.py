@@ -177,3 +177,13 @@ def test_postponed_scriptlets_wait_for_the_lock_of_rpm(nodes: Nodes) -> None:
     with (n1.root / "var/lib/rpm/.rpm.lock").open("a") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)
         assert n1.request(MIGRATE).is_postponed
+
+
+def test_start_does_not_undo_a_downgrade_without_the_hook(site: RpmSite, nodes: Nodes) -> None:
+    n1, _ = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    n1.sh(f"rpm --upgrade --oldpackage {site.repository}/noarch/ledger-1.0-1.noarch.rpm")
+    n1.stop_unit()
+    assert has_message(n1.request(ADMIT).problem, "upgrades.too_old")
+    assert n1.package == "1.0-1"
