@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
@@ -16,6 +17,7 @@ from hasys.resources.systemd_unit.upgrades.scope import Scope, list_scopes
 from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
 from hasys.resources.systemd_unit.upgrades.tracker import Tracker
 from hasys.resources.systemd_unit.upgrades.versions import Installed
+from hasys.util.package_holds import PackageHolds
 
 
 class VersionHook:
@@ -33,10 +35,12 @@ class VersionHook:
 
     def observe(self, *, begins_run: bool) -> None:
         """Record the present versions. At the beginning of a run, this precedes every script that could migrate."""
+        is_alone = sum(os.path.exists(f"/proc/{pid}") for pid in PackageHolds(self._config.run_dir).pids()) <= 1
         for scope in self._scopes:
             with self._tracking(scope) as tracker:
                 has_data = bool(self._started[scope.name])
-                tracker.retract(self._packages[scope.name] if has_data and not begins_run else {})
+                if is_alone:  # Otherwise the announcement may be that of another dnf, which is still at work.
+                    tracker.retract(has_data=has_data)
                 tracker.observe(self._packages[scope.name], has_data=has_data, begins_run=begins_run)
 
     def announce(self, files: Mapping[str, str]) -> None:

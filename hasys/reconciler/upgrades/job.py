@@ -30,6 +30,7 @@ from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
 from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util import commands, dataclass_json, systemd
 from hasys.util.files import read_or_empty, replace_file
+from hasys.util.package_holds import PackageHolds
 from hasys.util.waiting import wait_until
 from hasys.v1 import objects_pb2 as pb
 
@@ -82,6 +83,8 @@ class Job:
 
     def _admit(self, tracker: Tracker) -> None:
         """Make sure that no package is too old for the data, and record the newer ones before they start."""
+        if not packages.uses_dpkg() and PackageHolds(self._config.run_dir).age() is None:
+            tracker.retract(has_data=True)
         group, gap = self._request.group, tracker.measure()
         if gap.too_old and not packages.uses_dpkg():  # Do not undo a downgrade that the hook has missed.
             tracker.observe({name: gap.installed[name] for name in gap.too_old}, has_data=False)

@@ -32,7 +32,7 @@ class Notes:
     lifted_holds: tuple[str, ...] = ()
     """The holds that an installation by hasys may have ended, until it has restored them."""
     announced: Mapping[str, DataVersion] = field(default_factory=dict)
-    """What the data had seen of each package before the running dnf announced a new version."""
+    """What the data had seen of each package before dnf announced a new version, until that is settled."""
     copied_holds: tuple[str, ...] = ()
     copied_pins: tuple[str, ...] = ()
     group: str = ""

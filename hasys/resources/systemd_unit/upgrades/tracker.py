@@ -150,17 +150,24 @@ class Tracker:
         with notes.editing(self._data_dir, self.scope.uid) as own, self._editing(own) as data:
             own.announced = {name: data[name] for name in incoming.keys() & data.keys()}
             for name in own.announced:
-                data[name] = data[name].meet(incoming[name].version, packages.digest_scripts(name, incoming[name]))
+                met = data[name].meet(incoming[name].version, packages.digest_scripts(name, incoming[name]))
+                data[name] = replace(met, is_announced=met.version != data[name].version)
 
-    def retract(self, installed: Mapping[str, Installed]) -> None:
-        """Forget the announcement, and undo it for those ``installed`` packages that rpm has left unchanged."""
+    def retract(self, *, has_data: bool) -> None:
+        """Undo the announcement of a dnf that has ended, for the packages that it has not installed.
+
+        Without the data, as after a power loss, the announcement is kept until the group starts here.
+        """
         with notes.editing(self._data_dir, self.scope.uid) as own:
-            before, own.announced = own.announced, {}
-            if unchanged := [name for name in before if name in installed and installed[name] == own.seen.get(name)]:
-                with self._editing(own) as data:
-                    for name in unchanged:  # The group may have been on another node meanwhile, and migrated there.
-                        if data[name].configured == before[name].configured:
-                            data[name] = before[name]
+            own.announced = {
+                name: own.announced[name]
+                for name, package in packages.read_installed(own.announced).items()
+                if compare_versions(package.version, own.announced[name].version) <= 0
+            }
+            if has_data and own.announced:
+                with self._editing(own) as data:  # The group may have been on another node meanwhile.
+                    data.update({name: old for name, old in own.announced.items() if data.get(name, old).is_announced})
+                own.announced = {}
 
     def finish(self, name: str, version: str) -> None:
         """Record that the script of a package has finished on the data."""

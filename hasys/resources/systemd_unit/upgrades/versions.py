@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cmp_to_key
 
 from hasys.model.package_versions import compare_versions, first_revision
@@ -40,6 +40,8 @@ class DataVersion:
     """The version from which an administrator has gone back, until the data meets a newer one than ``version``."""
     proven: str = ""
     """The version with which the group was last seen running after a possible migration."""
+    is_announced: bool = field(default=False, metadata={"omit_empty": True})
+    """Whether dnf was about to install ``version``, and no node has had a newer package on the data since."""
 
     def begin(self, installed: str) -> DataVersion:
         """Return the first state of a record. The data may have been migrated before it, by any upstream version."""
@@ -53,10 +55,10 @@ class DataVersion:
         that lacks it can still take over at once.
         """
         if compare_versions(version, self.version) <= 0:
-            return self
+            return replace(self, is_announced=False) if self.awaits(version) else self
         is_same_format = digest == self.digest != "" and not compare_versions(version, self.version, upstream_only=True)
         minimum = self.minimum if is_same_format else version
-        return replace(self, version=version, digest=digest, minimum=minimum, rejected="")
+        return replace(self, version=version, digest=digest, minimum=minimum, rejected="", is_announced=False)
 
     def pass_over(self, package: Installed, digest: str) -> DataVersion:
         """Return the state in which a revision that migrates nothing counts as finished, so that no script waits."""
