@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
 
@@ -14,6 +14,7 @@ from hasys.comparison.pins import APT_PREFERENCES, SEPARATOR, describe_pins
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.resources.systemd_unit.upgrades import notes, packages
+from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE, shield_data
 from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util import commands
@@ -31,7 +32,9 @@ _APT = (
     "apt-get", "--yes", "--quiet", "-oAcquire::Retries=0", "-oAcquire::http::Timeout=15",
     "-oAcquire::https::Timeout=15", "-oDpkg::Use-Pty=false", "-oDpkg::Options::=--force-confold",
 )  # fmt: skip
-_DNF = ("dnf", "--assumeyes", "--refresh", "--setopt=*.skip_if_unavailable=True")
+_DNF = ("dnf", "--assumeyes", "--setopt=*.skip_if_unavailable=True", "--setopt=*.timeout=15", "--setopt=retries=1")
+_OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up 2>/dev/null; exec "$@"', "sh")
+"""A Standby keeps its mount namespace, in which the hook mounts the scratch layers and a failover removes them."""
 _NAME, _VERSION = re.compile(r"[A-Za-z0-9][\w+.-]*"), re.compile(r"[0-9A-Za-z][\w+.:~^-]*")
 
 
@@ -48,11 +51,11 @@ def format_command(versions: Mapping[str, str]) -> str:
 
 
 def install(
-    versions: Mapping[str, str], data: Sequence[str], *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool
+    versions: Mapping[str, str], scope: Scope | None, *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool
 ) -> None:
     """Try to install exactly these versions from this node's repositories.
 
-    ``data`` are the mount points of the group. During a takeover they are writable, and may be migrated already.
+    During a takeover, the data of the ``scope`` is writable, and may be migrated already.
     The caller checks the result, and restores the holds, because dpkg ends that of each package that it installs.
     """
     if not all(_NAME.fullmatch(name) and _VERSION.fullmatch(version) for name, version in versions.items()):
@@ -61,9 +64,8 @@ def install(
         return
     if not packages.uses_dpkg():
         unlock = ["--disableplugin=versionlock"] * overrides_holds
-        with tempfile.TemporaryDirectory() as layers:
-            shield = shield_data(data, Path(layers)) if is_takeover else []
-            _run(*shield, *_DNF, *unlock, "downgrade" if is_downgrade else "upgrade", *_select(versions))
+        command = [*_DNF, *unlock, "downgrade" if is_downgrade else "upgrade", *_select(versions)]
+        _run_dnf(command, scope if is_takeover else None)
         return
     extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
     command = [*_APT, "install", "--no-remove", "--only-upgrade", *["--allow-change-held-packages"] * overrides_holds]
@@ -81,7 +83,7 @@ def list_available(name: str, package: Installed) -> list[str]:
     if package.is_held or not _NAME.fullmatch(name):
         return []
     if not packages.uses_dpkg():
-        query = (*_DNF, "--quiet", "repoquery", "--queryformat=%{evr}\n", name)
+        query = (*_DNF, "--refresh", "--quiet", "repoquery", "--queryformat=%{evr}\n", name)
         return commands.output_or_empty(query, timeout=_QUERY_TIMEOUT_SECONDS).split()
     policy = commands.output_or_empty(("apt-cache", "policy", name), timeout=_QUERY_TIMEOUT_SECONDS)
     priorities = {version: int(number) for version, number in re.findall(r"(?m)^ [ *]{3} (\S+) (-?\d+)$", policy)}
@@ -149,6 +151,21 @@ def describe_copies(config: NodeConfig, group: str) -> list[str]:
         command="; ".join(removals),
     )
     return [message] if removals else []
+
+
+def _run_dnf(command: list[str], shielded: Scope | None) -> None:
+    """Download first, so that the scriptlets can run without the network, through which they would reach the data."""
+    if not _run(*command, "--refresh", "--downloadonly"):
+        return
+    with tempfile.TemporaryDirectory() as layers:
+        shield = list(_OFFLINE)
+        if shielded:
+            sockets = (path for database in shielded.databases for path in database.list_socket_directories())
+            shield = shield_data(shielded.mount_points, sockets, Path(layers))
+        if _run(*shield, "true"):
+            _run(*shield, *command, "--cacheonly")
+        else:  # As with dpkg, a script that cannot be isolated does not run, and does not keep the service down.
+            _run(*command, "--cacheonly", "--setopt=tsflags=noscripts,notriggers")
 
 
 def _pin_file(name: str) -> Path:

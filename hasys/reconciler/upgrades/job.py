@@ -325,10 +325,10 @@ class Job:
         held = [name for name, package in before.items() if package.is_held and overrides_holds]
         with notes.editing(self._config.data_dir, self._uid) as own:  # The power may fail during the installation.
             own.lifted_holds = tuple(sorted({*own.lifted_holds, *held}))
-        data = scope.mount_points if (scope := self._scopes.get(self._request.group)) else ()
+        scope = self._scopes.get(self._request.group)
         try:
             installer.install(
-                versions, data, overrides_holds=overrides_holds, is_takeover=is_takeover, is_downgrade=is_downgrade
+                versions, scope, overrides_holds=overrides_holds, is_takeover=is_takeover, is_downgrade=is_downgrade
             )
         finally:
             self._restore_holds(*held)

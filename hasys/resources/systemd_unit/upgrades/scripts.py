@@ -46,9 +46,6 @@ _ISOLATE = """\
 set -e
 ip link set lo up 2>/dev/null || true
 for path in {hidden}; do [ ! -d "$path" ] || mount -t tmpfs hasys "$path"; done
-{cover}exec ${{{limit}:+timeout -k 5 ${limit}}} {script} "$@"
-"""
-_COVER_DATA = """\
 mount -t tmpfs hasys {layers}
 for path in {mount_points}; do
   # On a Standby, the directory already has a scratch layer. During a takeover, it is the real one.
@@ -59,13 +56,20 @@ for path in {mount_points}; do
   mount -t overlay -o "lowerdir=$layer/lower,upperdir=$layer/upper,workdir=$layer/work,metacopy=on" hasys "$path" ||
     mount --bind -o ro "$path" "$path"
 done
+exec ${{{limit}:+timeout -k 5 ${limit}}} {script} "$@"
 """
 
 
-def shield_data(mount_points: Iterable[str], empty_directory: Path) -> list[str]:
-    """Return the beginning of a command whose changes to the data are discarded. rpm has no script to wrap."""
-    cover = _COVER_DATA.format(layers=_words([empty_directory]), mount_points=_words(mount_points))
-    return ["unshare", "--mount", "--propagation", "slave", "sh", "-ec", f'{cover}exec "$@"', "sh"]
+def shield_data(mount_points: Iterable[str], hidden: Iterable[str], empty_directory: Path) -> list[str]:
+    """Return the beginning of a command that cannot change the data. rpm has no script to wrap."""
+    isolation = _ISOLATE.format(
+        hidden=_words(hidden),
+        layers=_words([empty_directory]),
+        mount_points=_words(mount_points),
+        limit=TIME_LIMIT_VARIABLE,
+        script="",
+    )
+    return ["unshare", "--mount", "--propagation", "slave", "--net", "sh", "-c", isolation, "sh"]
 
 
 class Wrappers:
@@ -110,7 +114,8 @@ class Wrappers:
         copy = _words([self._copy(script)])
         isolation = _ISOLATE.format(
             hidden=_words(hidden),
-            cover=_COVER_DATA.format(layers=_words([self._directory / "layers"]), mount_points=_words(mount_points)),
+            layers=_words([self._directory / "layers"]),
+            mount_points=_words(mount_points),
             limit=TIME_LIMIT_VARIABLE,
             script=copy,
         )

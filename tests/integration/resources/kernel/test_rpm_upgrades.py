@@ -208,3 +208,20 @@ def test_announcement_stands_once_another_node_has_admitted_the_version(site: Rp
     interrupt_before_installation(site, n1)
     assert (n2.request(ADMIT).problem, n2.package) == ("", "2.0-1")
     assert has_message(n1.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+
+
+@pytest.mark.parametrize("action", [ADMIT, FOLLOW])
+def test_scriptlet_has_no_network_when_hasys_installs(site: RpmSite, nodes: Nodes, action: str) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", f"readlink /proc/self/ns/net >{site.directory}/network")
+    n1.upgrade()
+    assert (n2.request(action, versions={"ledger": "2.0-1"}).problem, n2.package) == ("", "2.0-1")
+    assert (site.directory / "network").read_text().strip() != os.readlink("/proc/self/ns/net")
+
+
+def test_takeover_omits_the_scriptlets_if_it_cannot_isolate_them(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1")
+    n1.upgrade()
+    (n2.root / "bin/unshare").symlink_to("/bin/false")
+    assert (n2.take_over(n1), n2.package, site.migrations) == ("", "2.0-1", ONCE)
