@@ -36,12 +36,13 @@ def _translate(message: str) -> str:
     return translate(concat("hasys: ", message), err=True)
 
 
-def _begin(config: NodeConfig, pids: list[int]) -> None:
+def _begin(config: NodeConfig, pids: list[int], incoming: list[str]) -> None:
     PackageUpgrade(config, _print).begin(pids)
     if not Wrappers(config.run_dir).close():
         return
     versions = VersionHook(config, _print)
     versions.observe(begins_run=True)
+    versions.warn_of_network(incoming)
     if pids and os.environ.get(_ACTION_VARIABLE) == "configure":
         versions.wrap_scripts(pids[0], lambda name: hook_command(config, f"configured --package {name}"), _translate)
 
@@ -66,12 +67,13 @@ def main() -> int:
     parser.add_argument("--frontend", action="store_true", help="the front end, such as apt, has finished")
     parser.add_argument("--package", default="", help="the package whose script has succeeded")
     parser.add_argument("--file", action="append", default=[], help="NAME=PATH of an RPM file that dnf will install")
+    parser.add_argument("--incoming", action="append", default=[], help="a package that dnf proposes to install")
     args = parser.parse_args()
     has_frontend = args.frontend or (args.action == "begin" and "DPKG_FRONTEND_LOCKED" in os.environ)
     try:
         config, pids = load(args.config), [*args.pids, *(find_frontend() if has_frontend else ())]
         if args.action == "begin":
-            _begin(config, pids)
+            _begin(config, pids, args.incoming)
         elif args.action == "end":
             _end(config, pids, is_frontend=args.frontend)
         elif args.action == "announce":

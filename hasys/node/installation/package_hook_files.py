@@ -43,7 +43,8 @@ class Hasys(dnf.Plugin):
         if self.base.transaction and conf.installroot == "/" and not conf.downloadonly and not conf.assumeno:
             self.has_begun = True
             atexit.register(self.transaction)
-            subprocess.call({begin!r}, shell=True)
+            names = ["--incoming=" + package.name for package in self.base.transaction.install_set]
+            subprocess.call(["sh", "-c", {begin!r}, "sh"] + names)
 
     def pre_transaction(self):
         if self.has_begun:
@@ -73,7 +74,7 @@ def _note(config: NodeConfig) -> str:
 
 def render_dnf_plugin(config: NodeConfig) -> str:
     """Return the source of the plugin for dnf."""
-    begin, end = (hook_command(config, f"{action} $PPID") for action in ("begin", "end"))
+    begin, end = hook_command(config, 'begin $PPID "$@"'), hook_command(config, "end $PPID")
     announce, name = hook_command(config, 'announce "$@"'), f"hasys-{config.instance}"
     return _DNF_PLUGIN.format(note=_note(config), name=name, begin=begin, announce=announce, end=end)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
 from hasys.config import NodeConfig
@@ -42,6 +42,22 @@ class VersionHook:
                 if is_alone:  # Otherwise the announcement may be that of another dnf, which is still at work.
                     tracker.retract(has_data=has_data)
                 tracker.observe(self._packages[scope.name], has_data=has_data, begins_run=begins_run)
+
+    def warn_of_network(self, incoming: Collection[str]) -> None:
+        """Warn before dnf asks for confirmation. The scriptlets are unknown until it has downloaded the packages."""
+        for scope in self._scopes:
+            names = [name for name in self._packages[scope.name] if name in incoming]
+            if names and scope.addresses and not self._started[scope.name]:
+                self._on_message(
+                    msg(
+                        "package_hook.network_kept",
+                        "this node is a Standby of {group}. If a scriptlet of {packages} connects to the group's "
+                        "address, it changes the live data; upgrade such a package on the Active, and let hasys "
+                        "upgrade this node",
+                        group=scope.name,
+                        packages=", ".join(names[:4]),
+                    )
+                )
 
     def announce(self, files: Mapping[str, str]) -> None:
         """Record the versions of these RPM files, by package. Unlike dpkg, rpm runs their scripts without a pause."""

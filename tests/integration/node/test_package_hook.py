@@ -60,10 +60,11 @@ def test_machine_with_dnf_gets_a_plugin_that_brackets_the_transaction(
 
     commands: list[str] = []
     monkeypatch.setitem(sys.modules, "dnf", Mock(Plugin=object))
-    monkeypatch.setattr("subprocess.call", lambda command, shell: commands.append(command))
+    monkeypatch.setattr("subprocess.call", lambda command, shell=False: commands.append(str(command)))
     plugin = runpy.run_path(str(plugins / "hasys-demo-n1.py"))["Hasys"]()
     for root in ("/mnt", "/"):
         plugin.base = Mock(conf=Mock(installroot=root, downloadonly=False, assumeno=False))
+        plugin.base.transaction.install_set = []
         plugin.resolved()
         plugin.transaction()
     assert re.findall(r"(\w+) \$PPID", "".join(commands)) == ["begin", "end"]

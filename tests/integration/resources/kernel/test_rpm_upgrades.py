@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from hasys.config.state import records
+from hasys.reconciler.cluster.persistent_object_cache import read_objects
 from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, REVERT, Restriction
+from hasys.v1 import api_pb2 as api
 from tests.support.cli.fixtures import cluster_dir, hasys  # noqa: F401
 from tests.support.messages import has_message
 from tests.support.rpm_nodes import HAS_PROGRAMS, RpmNode, RpmSite
@@ -225,3 +228,14 @@ def test_takeover_omits_the_scriptlets_if_it_cannot_isolate_them(site: RpmSite, 
     n1.upgrade()
     (n2.root / "bin/unshare").symlink_to("/bin/false")
     assert (n2.take_over(n1), n2.package, site.migrations) == ("", "2.0-1", ONCE)
+
+
+def test_standby_warns_of_the_address_before_dnf_asks(site: RpmSite, nodes: Nodes) -> None:
+    site.publish("2.0-1")
+    for node in nodes:
+        objects = api.ListResponse(objects=read_objects(node.config))
+        address = objects.objects.add().virtual_ip
+        address.metadata.name, address.metadata.group, address.spec.address = "ip", "app", "192.0.2.9/24"
+        records.write(node.config.object_cache_file, objects.SerializeToString())
+    outputs = [node.sh("echo n | dnf --refresh upgrade", check=False) for node in nodes]
+    assert [has_message(output, "package_hook.network_kept") for output in outputs] == [False, True]
