@@ -162,10 +162,11 @@ def _run_dnf(command: list[str], shielded: Scope | None) -> None:
         if shielded:
             sockets = (path for database in shielded.databases for path in database.list_socket_directories())
             shield = shield_data(shielded.mount_points, sockets, Path(layers))
-        if _run(*shield, "true"):
-            _run(*shield, *command, "--cacheonly")
-        else:  # As with dpkg, a script that cannot be isolated does not run, and does not keep the service down.
-            _run(*command, "--cacheonly", "--setopt=tsflags=noscripts,notriggers")
+        offline = (*shield, *command, "--cacheonly")
+        # The second call fails only if the isolation does, or if dnf now prefers a repository that it had to skip.
+        if not _run(*offline) and not _run(*offline, "--downloadonly"):
+            # As with dpkg, a script that cannot be isolated does not run, and does not keep the service down.
+            _run(*command, "--refresh", "--setopt=tsflags=noscripts,notriggers")
 
 
 def _pin_file(name: str) -> Path:

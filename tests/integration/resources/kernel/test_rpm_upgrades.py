@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import fcntl
 import os
+import threading
+from functools import partial
+from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
 
 import pytest
@@ -239,3 +242,26 @@ def test_standby_warns_of_the_address_before_dnf_asks(site: RpmSite, nodes: Node
         records.write(node.config.object_cache_file, objects.SerializeToString())
     outputs = [node.sh("echo n | dnf --refresh upgrade", check=False) for node in nodes]
     assert [has_message(output, "package_hook.network_kept") for output in outputs] == [False, True]
+
+
+@pytest.mark.parametrize("is_reachable", [True, False])
+def test_takeover_installs_whether_or_not_the_preferred_mirror_answers(
+    site: RpmSite, nodes: Nodes, is_reachable: bool
+) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", f"touch {site.directory}/ran")
+    n1.upgrade()
+    (site.directory / "ran").unlink()
+    with HTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=str(site.repository))) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        (n2.root / "etc/dnf/repos/near.repo").write_text(
+            f"[near]\nname=near\nbaseurl=http://127.0.0.1:{server.server_port}\npriority=1\nproxy=_none_\n"
+        )
+        n2.sh("dnf makecache")
+        if not is_reachable:
+            server.shutdown()
+            server.server_close()
+        problem = n2.take_over(n1)
+        server.shutdown()
+    assert (problem, n2.package, site.migrations) == ("", "2.0-1", ONCE)
+    assert (site.directory / "ran").exists() or not is_reachable
