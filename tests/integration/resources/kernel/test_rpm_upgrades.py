@@ -196,7 +196,7 @@ def test_start_does_not_undo_a_downgrade_without_the_hook(site: RpmSite, nodes: 
 
 
 def interrupt_before_installation(site: RpmSite, node: RpmNode) -> None:
-    site.publish("2.0-1", f"%pre\nif mkdir {site.directory}/died; then kill -KILL $PPID; fi")
+    site.publish("2.0-1", f"false\n%pre\nif mkdir {site.directory}/died; then kill -KILL $PPID; fi")
     node.upgrade(check=False)
 
 
@@ -212,8 +212,9 @@ def test_old_version_starts_after_dnf_has_died_before_the_installation(site: Rpm
 def test_announcement_stands_once_another_node_has_admitted_the_version(site: RpmSite, nodes: Nodes) -> None:
     n1, n2 = nodes
     interrupt_before_installation(site, n1)
-    assert (n2.request(ADMIT).problem, n2.package) == ("", "2.0-1")
-    assert has_message(n1.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+    assert has_message(n2.take_over(n1), "upgrades.script_failed")
+    site.withdraw()
+    assert has_message(n1.take_over(n2), "upgrades.too_old")
 
 
 @pytest.mark.parametrize("action", [ADMIT, FOLLOW])
