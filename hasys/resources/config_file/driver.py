@@ -12,7 +12,6 @@ the problem after a failover would be too late.
 from __future__ import annotations
 
 import logging
-import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
@@ -45,6 +44,7 @@ from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
+WRITE_TIMEOUT_SECONDS = 3600.0
 POLL_SECONDS = 1.0
 """The interval between checks of the file. An edit is processed once two consecutive checks agree."""
 
@@ -285,9 +285,9 @@ class ConfigFileDriver(Driver):
     async def _in_thread(self, function: Callable[..., _Result], *arguments: object) -> _Result:
         """Make a call that blocks. A hung file system must stall neither other groups nor the stop of this one.
 
-        There is no timeout, because a write would complete later, without its check, its reload and its event.
+        The timeout is long, because an abandoned write completes later, without its check, its reload and its event.
         """
-        return await disk_threads.access(self._spec.path, function, *arguments, timeout=math.inf)
+        return await disk_threads.access(self._spec.path, function, *arguments, timeout=WRITE_TIMEOUT_SECONDS)
 
     async def _read_in_thread(self, function: Callable[[], _Result]) -> _Result:
         return await disk_threads.access(self._spec.path, function, timeout=disk_threads.LONG_TIMEOUT_SECONDS)
