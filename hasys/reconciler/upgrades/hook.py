@@ -52,8 +52,8 @@ class VersionHook:
                     msg(
                         "package_hook.network_kept",
                         "this node is a Standby of {group}. If a scriptlet of {packages} connects to the group's "
-                        "address, it changes the live data; upgrade such a package on the Active, and let hasys "
-                        "upgrade this node",
+                        "address, it changes the live data; upgrade such a package on the Active, and leave this "
+                        "node to hasys",
                         group=scope.name,
                         packages=", ".join(names[:4]),
                     )
