@@ -9,9 +9,9 @@ _AUXILIARY = """
     *getty* ssh@* sshd@* cron crond anacron atd rc-local polkit* udisks2 upower acpid accounts-daemon packagekit snapd
     unattended-upgrades uuidd irqbalance tuned haveged rngd watchdog smartd smartmontools mdmonitor multipathd iscsid
     lvm2-* dm-event ModemManager wpa_supplicant dhcpcd* wicked* firewalld fail2ban crowdsec* auditd rsyslog syslog-ng
-    chrony* ntp* nscd unscd nslcd sssd* winbind gssproxy rpcbind rpc-* avahi-daemon cups* tailscaled cockpit* webmin
-    docker containerd podman libvirtd virt*d corosync pacemaker keepalived qemu-guest-agent open-vm-tools vmtoolsd
-    cloud-* amazon-ssm-agent google-* waagent walinuxagent puppet salt-minion bacula-fd bareos-f*
+    chrony* ntp* nscd unscd nslcd sssd* winbind gssproxy rpcbind rpc-* epmd avahi-daemon cups* tailscaled cockpit*
+    webmin docker containerd podman libvirtd virt*d corosync pacemaker keepalived qemu-guest-agent open-vm-tools
+    vmtoolsd cloud-* amazon-ssm-agent google-* waagent walinuxagent puppet salt-minion bacula-fd bareos-f*
     zabbix-agent* *node?exporter telegraf collectd snmpd munin-node *nrpe* monit netdata datadog-agent* filebeat
     metricbeat fluent* promtail alloy wazuh-agent
 """

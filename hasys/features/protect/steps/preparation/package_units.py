@@ -18,9 +18,12 @@ from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
 MARKER_VARIABLE = "HASYS_PREPARATION"
 _MACHINE_UNIT = re.compile(
     r"(crond?|anacron|atd|logrotate|rsyslog|dbus|man-db|apparmor|docker|containerd|rpcbind|uuidd|procps|x11-common"
-    r"|sysstat.*|systemd-.*|e2scrub.*|fstrim|postfix|exim4?|exim4-base|sendmail|nullmailer|opensmtpd)\.\w+"
+    r"|epmd|sysstat.*|systemd-.*|e2scrub.*|fstrim|postfix|exim4?|exim4-base|sendmail|nullmailer|opensmtpd)\.\w+"
 )
-"""The units that serve the whole machine. A mail server that no group has relays what its node sends."""
+"""The units that serve the whole machine. A mail server that no group has relays what its node sends.
+
+Where epmd does not run, any Erlang command starts a copy of it, which would keep its port from a group.
+"""
 
 
 def quiet_environment() -> dict[str, str]:

@@ -6,6 +6,7 @@ from hasys.features.protect.steps.preparation.blueprint import Package, Software
 from hasys.features.protect.steps.preparation.inventory import Inventory
 from hasys.features.protect.steps.preparation.package_choice import choose_packages, list_unrelated, select_changes
 from hasys.features.protect.steps.preparation.package_units import list_applications
+from hasys.model.machine_services import serves_machine
 
 
 def package(name: str, *depends: str, version: str = "2", **fields: Any) -> Package:
@@ -33,6 +34,11 @@ def test_other_running_applications_are_not_suggested_as_tools() -> None:
     inventory = Inventory([package("app"), *others, *machine], units)
     services = list_applications(["app.service", "apache2.service", "dbus.service"])
     assert list_unrelated(inventory, {"app"}, services) == ["dbus", "libreoffice", "report"]
+
+
+def test_every_node_runs_the_port_mapper_of_erlang() -> None:
+    assert serves_machine("epmd.service")
+    assert list_applications(["ejabberd.service", "epmd.service", "epmd.socket"]) == ["ejabberd.service"]
 
 
 def test_library_is_upgraded_only_if_necessary_and_takes_its_sibling_along() -> None:
