@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from hasys.features.protect.workflow.unit_checks import ask_database, choose_check
-from hasys.model.service_protection import BOOT_UNITS_LABEL, ServiceProfile, UnitProfile
+from hasys.model.service_protection import BOOT_UNITS_LABEL, Listener, ServiceProfile, UnitProfile
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
 
 DEFAULT_TIMEOUT_SECONDS = 90
@@ -30,13 +30,15 @@ device=$(ip -4 -o address show to "$address" | { read -r _ name _; echo "$name";
 done
 for port; do
   ip rule delete ipproto udp sport "$port" table "$table" 2>/dev/null
-  ip rule add ipproto udp sport "$port" table "$table" || exit
+  ip rule add from 0.0.0.0/32 ipproto udp sport "$port" table "$table" || exit
 done
 """
 """Makes the virtual IP the source of the replies from some UDP ports.
 
-A server with a wildcard socket otherwise replies from the node's own address, and its clients drop such replies. The
-kernel removes the routes together with the virtual IP, so a fence leaves only a rule without effect on that network.
+A server with a wildcard socket otherwise replies from the node's own address, and its clients drop such replies. Even
+one that asks for the destination of each request may do so: Knot, for a dynamic update. The rule matches only a
+datagram for which the server has chosen no source. The kernel removes the routes together with the virtual IP, so a
+fence leaves only a rule without effect on that network.
 """
 _CHECK_ROUTES = 'test -n "$HASYS_DRILL" || ip -4 route show table "$1" | grep -qF " src $0"'
 """A drill has only the loopback device, and so no route to copy."""
@@ -51,8 +53,12 @@ def default_group_name(unit: str) -> str:
 
 
 def udp_ports_without_reply_address(profile: ServiceProfile) -> list[int]:
+    return sorted({item.port for item in _list_wildcard_udp_sockets(profile) if item.replies_from_own_address})
+
+
+def _list_wildcard_udp_sockets(profile: ServiceProfile) -> list[Listener]:
     listeners = (*profile.listeners, *(listener for part in profile.parts for listener in part.listeners))
-    return sorted({listener.port for listener in listeners if listener.replies_from_own_address})
+    return [listener for listener in listeners if listener.protocol == "udp" and listener.is_wildcard]
 
 
 def can_route_replies(addresses: GroupAddresses) -> bool:
@@ -214,7 +220,7 @@ def _network(profile: ServiceProfile, group: str, nodes: Sequence[str], addresse
     for site, address in addresses.site_addresses.items():
         if site_nodes := [node for node in addresses.nodes_at(site) if node in nodes]:
             yield "VirtualIP", f"{group}-ip-{site}", {"address": str(address), "nodes": site_nodes}
-    if (ports := udp_ports_without_reply_address(profile)) and can_route_replies(addresses):
+    if (ports := sorted({item.port for item in _list_wildcard_udp_sockets(profile)})) and can_route_replies(addresses):
         table = _routing_table(addresses)
         run = ["sh", "-c", _ROUTE_REPLIES, str(addresses.address.ip), table, *map(str, ports)]
         undo = ["sh", "-c", _UNROUTE_REPLIES, table]

@@ -25,7 +25,7 @@ PROFILE = ServiceProfile(
     listeners=(
         Listener("tcp", 22, "127.0.0.1"),
         Listener("tcp", 53, "::"),
-        Listener("udp", 53, "::", replies_from_own_address=True),
+        Listener("udp", 53, "::"),
     ),
     config_directories=("/etc/dns",),
     data_directories=("/srv/zones: all", "/var/lib/dns"),
