@@ -174,6 +174,9 @@ async def test_suspicion_timeout_triggers_change_notification_immediately(tmp_pa
         await harness.n1.request_grant()
         harness.changed.clear()
         started_at = harness.n1.now()
+        if harness.server._notify_pending:  # The rate limit has postponed the notification of these grants.
+            await asyncio.wait_for(harness.changed.wait(), 5)
+            harness.changed.clear()
         await asyncio.wait_for(harness.changed.wait(), 5)
         facts = harness.server.facts(harness.n1.now())
         assert max(f.since_contact for f in facts.values()) >= TIMING.suspicion_timeout

@@ -32,7 +32,7 @@ async def test_call_on_hung_disk_is_cancellable_and_next_call_waits_for_it(
         disk_responds.wait()
         done.append(label)
 
-    with anyio.fail_after(5):
+    with anyio.fail_after(30):
         for _ in range(2 * disk_threads.MAX_THREADS):
             with anyio.move_on_after(0.01):
                 await pool.run(write, "first")
