@@ -34,6 +34,7 @@ from hasys.node import jobs, witness_job_step
 from hasys.node.feature_table import FEATURE_STEPS, get_feature_handlers
 from hasys.node.volumes import step_command as volume_command
 from hasys.reconciler.host.delegated_operations import CommandExecutor
+from hasys.reconciler.kinds import comparison
 from hasys.reconciler.replicas.postgresql import database_requests
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
@@ -118,6 +119,7 @@ async def test_every_step_has_a_handler(node: Any) -> None:
     assert {step for step in STEPS if not step.in_agent} == processes | {service_steps.describe_setup}
     agent = MagicMock(step_handlers={})
     await backups.wire(agent)
+    await comparison.wire(agent)
     in_agent = {*node.handlers, *agent.step_handlers, *RestoreService(agent).handlers}
     assert {step for step in STEPS if step.in_agent and step.is_internal} == in_agent
 
