@@ -20,8 +20,7 @@ from hasys.resources.job_cleanup import close_gate
 from hasys.resources.load_balancer import driver as load_balancer
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
 from hasys.resources.ocf.stop_requests import request_stops
-from hasys.resources.systemd_unit.driver import clean_up_after_fence
-from hasys.resources.systemd_unit.drop_in_removal import remove_unused_drop_ins
+from hasys.resources.systemd_unit.drop_in_removal import clean_up_after_fence, remove_unused_drop_ins
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
 from hasys.resources.virtual_ip.farm_driver import belongs_to_group

@@ -67,7 +67,7 @@ def _is_idle(entry: PlanEntry) -> bool:
 def _remove_service_drop_ins(config: NodeConfig) -> None:
     """Remove the drop-ins that make a start depend on this node's agent, and that turn ``Restart=`` off."""
     # Every command that installs a node imports this module, and the drivers are slow to load.
-    from hasys.resources.systemd_unit.driver import remove_drop_in
+    from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in
     from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 
     mark = f"\nBefore=hasys-{config.instance}.service\n".encode()

@@ -22,7 +22,7 @@ from hasys.node.recovery import lone_node
 from hasys.node.standalone import promotable
 from hasys.node.standalone.units import JOB_TIMEOUT_SECONDS
 from hasys.resources.spec_defaults import address_of
-from hasys.resources.systemd_unit.driver import remove_drop_in
+from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in
 from hasys.util import systemd
 from hasys.util.waiting import wait_until
 from hasys.v1 import objects_pb2 as pb

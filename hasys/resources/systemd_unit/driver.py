@@ -17,7 +17,7 @@ import contextlib
 import logging
 import math
 import signal
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -40,22 +40,24 @@ from hasys.resources.systemd_unit import (
     start_blocker,
     unit_checks_and_drop_in,
 )
+from hasys.resources.systemd_unit.drop_in_removal import (
+    LEGACY_DROP_IN,
+    START_LINK,
+    point_link,
+    remove_drop_in,
+    retarget_start_link,
+)
 from hasys.resources.systemd_unit.systemctl import (
     QUERY_TIMEOUT_SECONDS,
     RELOAD_TIMEOUT_SECONDS,
     START_QUERY_TIMEOUT_SECONDS,
     Systemctl,
 )
-from hasys.util import systemd
-from hasys.util.files import PUBLIC_MODE, replace_file, replace_symlink
+from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.v1 import objects_pb2
 
 log = logging.getLogger(__name__)
 
-START_LINK = "hasys.holder"
-"""A symbolic link next to the drop-in. It points to the live agent, or to / when hasys does not object to a start."""
-LEGACY_DROP_IN = "50-hasys.conf"
-"""The drop-in of versions before 0.2, which the operator's drop-ins could override."""
 CRASH_RESULTS = ("signal", "core-dump", "watchdog", "oom-kill")
 """The values of a unit's ``Result`` that ``systemctl stop`` does not cause."""
 
@@ -320,7 +322,7 @@ class SystemdService(Service):
         )
         try:
             directory.mkdir(parents=True, exist_ok=True)
-            _replace_symlink(link, link_target or self._systemctl.agent_sentinel)
+            point_link(link, link_target or self._systemctl.agent_sentinel)
             if not self._needs_reload and not legacy.exists() and file.exists() and file.read_text() == text:
                 return False
             self._needs_reload = True
@@ -533,7 +535,7 @@ class SystemdService(Service):
         self._set_start_link(Path("/"))
 
     def _set_start_link(self, target: Path) -> None:
-        _retarget_start_link(self._systemctl, str(self.paths.load_record().get("unit", self._unit)), target)
+        retarget_start_link(self._systemctl, str(self.paths.load_record().get("unit", self._unit)), target)
 
     async def _stop_via_systemd(self, *, force: bool) -> str:
         error = ""
@@ -560,12 +562,6 @@ async def preflight_error(unit: str, systemctl: Systemctl) -> str:
     return _find_obstacle(unit, (await systemctl.show(unit))[0], systemctl)
 
 
-def remove_drop_in(directory: Path) -> None:
-    """Remove the files of hasys from the drop-in directory of a unit. The caller must reload systemd."""
-    for name in (unit_checks_and_drop_in.DROP_IN_NAME, LEGACY_DROP_IN, START_LINK, dependencies.DEPENDENTS_FILE):
-        systemd.remove_drop_in(directory / name)
-
-
 def _has_loaded_drop_in(status: UnitStatus) -> bool:
     return any(path.endswith(f".d/{unit_checks_and_drop_in.DROP_IN_NAME}") for path in status.get_list("DropInPaths"))
 
@@ -580,36 +576,3 @@ def _generator_link(unit: str, status: UnitStatus, systemctl: Systemctl) -> Path
         return None
     links = systemctl.runtime_dir.parent.glob("generator*/*.*/*")
     return next((link for link in links if link.name in (unit, status["Id"])), None)
-
-
-async def clean_up_after_fence(systemctl: Systemctl, records: Iterable[Mapping[str, object]]) -> None:
-    """Tell systemd to stop the units in ``records`` and their triggers, after the guard has killed their processes."""
-    for record in records:
-        unit = record.get("unit")
-        if isinstance(unit, str) and not systemctl.availability_error():
-            try:
-                await systemctl.call("stop", "--", *_recorded_triggers(record), unit)
-            except TemporaryError as e:
-                log.warning("cannot stop %s, so systemd remains blocked from starting it: %s", unit, e)
-            else:
-                _retarget_start_link(systemctl, unit, Path("/"))
-
-
-def _recorded_triggers(record: Mapping[str, object]) -> list[str]:
-    """Return the units that can activate the recorded unit."""
-    names = record.get("triggers")
-    return [str(name) for name in names] if isinstance(names, list) else []
-
-
-def _retarget_start_link(systemctl: Systemctl, unit: str, target: Path) -> None:
-    """Allow systemd to start the unit for as long as ``target`` exists. A target of / allows it indefinitely."""
-    link = systemctl.runtime_dir / f"{unit}.d" / START_LINK
-    if link.is_symlink():
-        with contextlib.suppress(OSError):  # Without free space the link stays as it is.
-            _replace_symlink(link, target)
-
-
-def _replace_symlink(link: Path, target: Path) -> None:
-    """Point ``link`` at ``target`` atomically."""
-    if not link.is_symlink() or link.readlink() != target:
-        replace_symlink(link, target, durable=False)

@@ -17,7 +17,8 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.deadline import DiskProbe
 from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, Supervision, TemporaryError
-from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_driver
+from hasys.resources.systemd_unit.driver import create_systemd_unit_driver
+from hasys.resources.systemd_unit.drop_in_removal import START_LINK
 from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 from hasys.v1 import objects_pb2 as pb

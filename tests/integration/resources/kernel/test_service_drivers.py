@@ -21,7 +21,8 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver
 from hasys.resources.command import CommandDriver
 from hasys.resources.driver import CgroupTarget, State, TemporaryError
-from hasys.resources.systemd_unit.driver import START_LINK, clean_up_after_fence, create_systemd_unit_driver
+from hasys.resources.systemd_unit.driver import create_systemd_unit_driver
+from hasys.resources.systemd_unit.drop_in_removal import START_LINK, clean_up_after_fence
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

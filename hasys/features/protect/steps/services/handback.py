@@ -29,7 +29,7 @@ from hasys.node.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
-from hasys.resources.systemd_unit.driver import remove_drop_in
+from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in
 from hasys.util import systemd
 from hasys.util.waiting import wait_until
 
