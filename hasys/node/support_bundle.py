@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import io
 import json
-import re
 import tarfile
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -17,6 +16,7 @@ from hasys.api.schema.render import dump_yaml, message_to_json, to_json
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.model.output_decoding import decode_output
+from hasys.model.secret_patterns import REDACTED, redact_text
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -29,14 +29,8 @@ FETCH_TIMEOUT_SECONDS = 30.0
 """Time limit for fetching one part of the archive, such as the log of a node."""
 MAX_CONCURRENT_NODES = 8
 """The number of nodes that are queried concurrently."""
-REDACTED = "(hidden)"
 _SECRET_FIELDS = frozenset({"env", "options"})
 """The fields in which users put passwords: the environment of programs and the options of fence agents."""
-_SECRET_ASSIGNMENT = re.compile(
-    r"(?i)(\b(?>\w*?(?:pass|secret|token|api_?key|authorization))\w*[\"']?\s*[=:]\s*(?:bearer |basic )?[\"']?)"
-    r"[^\s\"',;&]+"
-)
-_URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/@:]*:[^\s/@]+(?=@)")
 ArchiveFiles = dict[str, str | bytes]
 
 
@@ -108,7 +102,7 @@ async def _fetch_log(cluster: Client, node: str) -> str:
 
 def redact_output(data: bytes) -> str:
     # Redact first, because Korean decoding can join a stray byte with the first letter of a keyword.
-    return decode_output(_redact_text(data.decode(errors="surrogateescape")).encode(errors="surrogateescape"))
+    return decode_output(redact_text(data.decode(errors="surrogateescape")).encode(errors="surrogateescape"))
 
 
 def _operation_json_without_output(operation: pb.Operation) -> Any:
@@ -137,12 +131,8 @@ def redact_secrets(value: Any) -> Any:
         case list():
             return [redact_secrets(item) for item in value]
         case str():
-            return _redact_text(value)
+            return redact_text(value)
     return value
-
-
-def _redact_text(text: str) -> str:
-    return _URL_CREDENTIALS.sub(REDACTED, _SECRET_ASSIGNMENT.sub(rf"\1{REDACTED}", text))
 
 
 def pack_archive(files: ArchiveFiles, directory: str) -> bytes:

@@ -19,8 +19,8 @@ from tests.support.backtracking import find_slow_text
 
 READERS = (
     "comparison/**/*.py", "features/migration/**/*.py", "features/protect/steps/**/*.py",
-    "model/crontab.py", "model/scheduled_jobs.py", "model/shell_variables.py",
-    "node/doctor/network_configuration.py", "node/doctor/replication_port_lookup.py", "node/support_bundle.py",
+    "model/crontab.py", "model/scheduled_jobs.py", "model/secret_patterns.py", "model/shell_variables.py",
+    "node/doctor/network_configuration.py", "node/doctor/replication_port_lookup.py",
     "ocf/secrets.py", "resources/ocf_promotable/redis.py", "resources/postgresql/backup/own_command.py",
     "resources/postgresql/configuration/*.py",
     "resources/postgresql/distribution_unit.py", "resources/postgresql/environment_file.py",

@@ -26,6 +26,7 @@ import anyio
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.secret_patterns import redact_log
 from hasys.model.unit_status import UnitStatus
 from hasys.resources.application.cgroup import CompositeCgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
@@ -427,10 +428,10 @@ class SystemdService(Service):
         """Copy the end of the unit's journal to the output file, and return the program's reason to fail, or ""."""
         journal = await self._systemctl.journal_tail(self._unit)
         with contextlib.suppress(OSError):
-            self.log_file.write_text(journal)
+            self.log_file.write_text(redact_log(journal))
         if status["Result"] != "exit-code" or not status["InvocationID"]:  # The program was killed, or has not run.
             return ""
-        return best_error_line(await self._systemctl.read_run_output(status["InvocationID"]))
+        return best_error_line(redact_log(await self._systemctl.read_run_output(status["InvocationID"])))
 
     async def _reconcile_unit(self, status: UnitStatus) -> None:
         """Repair the drop-in and report risks. The unit may have changed: ``systemctl revert`` removes all drop-ins."""

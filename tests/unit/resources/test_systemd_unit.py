@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -680,3 +681,27 @@ async def test_unit_that_exits_within_its_start_time_never_counts_as_running(tmp
         await anyio.sleep(0.7)
         assert harness.condition[0] is State.STARTING
     assert harness.condition[0] is State.FAILED
+
+
+@pytest.mark.parametrize(
+    ("printed", "shown"),
+    [
+        ("cannot connect to mysql://app:hunter2@db/shop", "cannot connect to mysql://(hidden)@db/shop"),
+        ("error: \x1b[1mDB_PASSWORD\x1b[0m=hunter2 is wrong", "error: DB_PASSWORD=(hidden) is wrong"),
+        ("error:\x1b]0;title\x07 \u202e재고", "error:\\x1b]0;title\\x07 \\u202e재고"),
+        (f"{'x' * 180} ftp://app:hunter2{'2' * 50}@db", f"{'x' * 180} ftp://(hidden)@db"),
+        ("\x07" * 500, "\\x07" * 50),
+    ],
+    ids=["url", "colored", "controls", "cut", "long"],
+)
+async def test_quoted_journal_is_short_plain_text_without_secrets(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, printed: str, shown: str
+) -> None:
+    harness = UnitHarness(tmp_path)
+    monkeypatch.setattr(harness.systemd, "journal_tail", AsyncMock(return_value=f"opening\n{printed}\n"))
+    harness.systemd.skips_start, harness.systemd.run_outputs = True, {"a": f"opening\n{printed}\n"}
+    harness.systemd.properties |= {"InvocationID": "a", "ExecMainStatus": "1", "Result": "exit-code"}
+    await harness.driver.run()
+    output = harness.driver.condition.output
+    assert f": {shown};" in harness.condition[1]
+    assert (output.startswith(f"opening\n{shown}"), "hunter2" in output) == (True, False)

@@ -18,6 +18,7 @@ from hasys.features.drills.sandbox.unit_failures import COMMAND_PROPERTIES, LogF
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import error_lines
+from hasys.model.secret_patterns import redact_log
 from hasys.resources.driver import TemporaryError
 from hasys.resources.systemd_unit.systemctl import JOURNAL_LINES, QUERY_TIMEOUT_SECONDS, Systemctl
 
@@ -114,7 +115,7 @@ class SandboxSystemctl(Systemctl):
         with suppress(TemporaryError):
             _, text = await self._run(QUERY_TIMEOUT_SECONDS, "show", f"--property={COMMAND_PROPERTIES}", "--", unit)
             output = describe_failed_command(text) or output
-        return join_texts(": ", filter(None, (output, error_lines(await self.journal_tail(unit)))))
+        return join_texts(": ", filter(None, (output, error_lines(redact_log(await self.journal_tail(unit))))))
 
     async def journal_tail(self, unit: str) -> str:
         """Return the last lines that the unit has logged in this drill, to its own files or to the journal."""
