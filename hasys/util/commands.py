@@ -233,6 +233,10 @@ class Process:
         return Result(self._argv, status, bytes(self._stdout), bytes(self._stderr))
 
     @property
+    def pid(self) -> int:
+        return self._child.pid
+
+    @property
     def pause(self) -> float:
         """The longest wait for the pipes before the next :meth:`poll`. An exit usually follows their last event."""
         now = time.monotonic()

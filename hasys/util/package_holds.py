@@ -14,16 +14,31 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.linux import procfs
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.util.role_lock import ProcessIdentity
 
 _FLOCK_STRUCT = "hhqqi"
+_RPM_LOCKS = ("/var/lib/rpm/.rpm.lock", "/usr/lib/sysimage/rpm/.rpm.lock")
+_DNF_LOCKS = ("/var/lib/dnf/rpmdb_lock.pid", "/var/cache/dnf/download_lock.pid", "/var/cache/dnf/metadata_lock.pid")
+"""Each has the PID of its holder, and counts for as long as that process exists."""
 
 
 def find_frontend() -> list[int]:
     """Return the PID of the program, such as apt, that holds the lock of dpkg's front ends, or no PID."""
+    return _find_holder(Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"), "lock-frontend"))
+
+
+def find_rpm() -> list[int]:
+    """Return the PIDs of the programs that hold a lock of rpm or dnf."""
+    pids = [pid for file in _RPM_LOCKS for pid in _find_holder(Path(file))]
+    pids += (int(pid) for pid in map(procfs.read_value, _DNF_LOCKS) if pid.isdecimal() and procfs.stat(int(pid)))
+    return list(dict.fromkeys(pids))
+
+
+def _find_holder(lock: Path) -> list[int]:
     try:
-        with Path(os.environ.get("DPKG_ADMINDIR", "/var/lib/dpkg"), "lock-frontend").open("rb") as file:
+        with lock.open("rb") as file:
             reply = fcntl.fcntl(file, fcntl.F_GETLK, struct.pack(_FLOCK_STRUCT, fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
     except OSError:
         return []

@@ -27,7 +27,7 @@ from hasys.resources.driver import Driver, PermanentError, State
 from hasys.resources.systemd_unit.upgrades import notes
 from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
-from hasys.util.package_holds import PackageHolds, find_frontend
+from hasys.util.package_holds import PackageHolds, find_frontend, find_rpm
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
@@ -322,8 +322,8 @@ class PackageGate:
         return problem
 
     def find_package_manager(self) -> list[int]:
-        """Return the PIDs of a running package manager. apt has its lock long before it calls the hook."""
-        return find_frontend() or (self._holds.pids() if self._holds.age() is not None else [])
+        """Return the PIDs of a running package manager. It has its lock long before it calls the hook."""
+        return find_frontend() or find_rpm() or (self._holds.pids() if self._holds.age() is not None else [])
 
     def _describe_wait(self) -> str:
         message = msg(

@@ -14,7 +14,7 @@ from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.systemd_unit.upgrades import packages
 from hasys.resources.systemd_unit.upgrades.scope import Scope, list_scopes
-from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
+from hasys.resources.systemd_unit.upgrades.scripts import Wrappers, describe_incomplete
 from hasys.resources.systemd_unit.upgrades.tracker import Tracker
 from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util.package_holds import PackageHolds
@@ -92,13 +92,7 @@ class VersionHook:
             if active := next((scope for scope in scopes if self._started[scope.name]), None):
                 wrapper = wrappers.write_with_data(script, self._find_previous(active, name), on_success(name))
             else:
-                note = msg(
-                    "package_hook.script_incomplete",
-                    "the script of {package} could not finish without the data of {group}. That is expected on a "
-                    "Standby: the migration runs on the first Active that has this version",
-                    package=name,
-                    group=scopes[0].name,
-                )
+                note = describe_incomplete(name, scopes[0].name)
                 sockets = (path for scope in scopes for db in scope.databases for path in db.list_socket_directories())
                 mount_points = (path for scope in scopes for path in scope.mount_points)
                 hidden = (*sockets, *map(str, packages.list_database_upgrades(name)))

@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 import tempfile
 from collections.abc import Mapping
+from contextlib import suppress
 from fnmatch import fnmatchcase
+from functools import partial
 from pathlib import Path
 
 from hasys.comparison.machine import Machine
@@ -13,6 +15,7 @@ from hasys.comparison.packages import Package
 from hasys.comparison.pins import APT_PREFERENCES, SEPARATOR, describe_pins
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
+from hasys.reconciler.upgrades import dnf
 from hasys.resources.systemd_unit.upgrades import notes, packages
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE, shield_data
@@ -32,7 +35,10 @@ _APT = (
     "apt-get", "--yes", "--quiet", "-oAcquire::Retries=0", "-oAcquire::http::Timeout=15",
     "-oAcquire::https::Timeout=15", "-oDpkg::Use-Pty=false", "-oDpkg::Options::=--force-confold",
 )  # fmt: skip
-_DNF = ("dnf", "--assumeyes", "--setopt=*.skip_if_unavailable=True", "--setopt=*.timeout=15", "--setopt=retries=1")
+_DNF = (
+    "dnf", "--assumeyes", "--setopt=*.skip_if_unavailable=True", "--setopt=*.timeout=15", "--setopt=retries=1",
+    dnf.NO_WAIT,
+)  # fmt: skip
 _OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up 2>/dev/null; exec "$@"', "sh")
 """A Standby keeps its mount namespace, in which the hook mounts the scratch layers and a failover removes them."""
 _NAME, _VERSION = re.compile(r"[A-Za-z0-9][\w+.-]*"), re.compile(r"[0-9A-Za-z][\w+.:~^-]*")
@@ -62,15 +68,19 @@ def install(
         return
     if detect_package_manager() == ZYPPER:
         return
+    lock_seconds = TAKEOVER_LOCK_SECONDS if is_takeover else LOCK_TIMEOUT_SECONDS
     if not packages.uses_dpkg():
         unlock = ["--disableplugin=versionlock"] * overrides_holds
         command = [*_DNF, *unlock, "downgrade" if is_downgrade else "upgrade", *_select(versions)]
-        _run_dnf(command, scope if is_takeover else None)
+        shielded = scope if is_takeover else None
+        limit = dnf.ScriptLimit(TAKEOVER_SCRIPT_SECONDS, ", ".join(versions), shielded.name) if shielded else None
+        with suppress(dnf.Locked):
+            _install_with_dnf(command, shielded, dnf.Runner(environment(), lock_seconds, limit))
         return
     extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
     command = [*_APT, "install", "--no-remove", "--only-upgrade", *["--allow-change-held-packages"] * overrides_holds]
     command += ["--allow-downgrades"] * is_downgrade
-    command.append(f"-oDPkg::Lock::Timeout={TAKEOVER_LOCK_SECONDS if is_takeover else LOCK_TIMEOUT_SECONDS}")
+    command.append(f"-oDPkg::Lock::Timeout={lock_seconds}")
     if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
         _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
     if not _run(*command, *_select(versions), **extra):
@@ -120,8 +130,11 @@ def set_pins(name: str, pins: str, *, replaces: bool) -> bool:
     if not (_NAME.fullmatch(name) and pins.isprintable()):
         return False
     if not packages.uses_dpkg():
-        is_cleared = not replaces or _run("dnf", "versionlock", "delete", name)
-        return is_cleared and all(_run("dnf", "versionlock", "add", "--raw", "--", entry) for entry in entries)
+        versionlock = partial(dnf.Runner(environment(), LOCK_TIMEOUT_SECONDS).run, "dnf", dnf.NO_WAIT, "versionlock")
+        with suppress(dnf.Locked):
+            is_cleared = not replaces or versionlock("delete", name)
+            return is_cleared and all(versionlock("add", "--raw", "--", entry) for entry in entries)
+        return False
     file = _pin_file(name)
     stanzas = (
         f"Explanation: Copied from the Active by hasys.\nPackage: {name}\nPin: {pin}\nPin-Priority: {priority}\n"
@@ -153,9 +166,9 @@ def describe_copies(config: NodeConfig, group: str) -> list[str]:
     return [message] if removals else []
 
 
-def _run_dnf(command: list[str], shielded: Scope | None) -> None:
+def _install_with_dnf(command: list[str], shielded: Scope | None, runner: dnf.Runner) -> None:
     """Download first, so that the scriptlets can run without the network, through which they would reach the data."""
-    if not _run(*command, "--refresh", "--downloadonly"):
+    if not runner.run(*command, "--refresh", "--downloadonly"):
         return
     with tempfile.TemporaryDirectory() as layers:
         shield = list(_OFFLINE)
@@ -164,9 +177,9 @@ def _run_dnf(command: list[str], shielded: Scope | None) -> None:
             shield = shield_data(shielded.mount_points, sockets, Path(layers))
         offline = (*shield, *command, "--cacheonly")
         # The second call fails only if the isolation does, or if dnf now prefers a repository that it had to skip.
-        if not _run(*offline) and not _run(*offline, "--downloadonly"):
+        if not runner.run(*offline) and not runner.run(*offline, "--downloadonly"):
             # As with dpkg, a script that cannot be isolated does not run, and does not keep the service down.
-            _run(*command, "--refresh", "--setopt=tsflags=noscripts,notriggers")
+            runner.run(*command, "--refresh", "--setopt=tsflags=noscripts,notriggers")
 
 
 def _pin_file(name: str) -> Path:

@@ -14,11 +14,14 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.util import commands, systemd
 from hasys.util.files import read_or_empty, replace_file
 
 TIME_LIMIT_VARIABLE = "HASYS_SCRIPT_SECONDS"
 """Limits a script that runs without the data. It may be waiting for a service that cannot start."""
+KILL_DELAY_SECONDS = 5
+"""The time between SIGTERM and SIGKILL for a script that has reached that limit."""
 _TIMEOUT_SECONDS = 10.0
 _STARTERS = ("deb-systemd-invoke", "invoke-rc.d")
 _SYSTEMCTL = """\
@@ -56,8 +59,19 @@ for path in {mount_points}; do
   mount -t overlay -o "lowerdir=$layer/lower,upperdir=$layer/upper,workdir=$layer/work,metacopy=on" hasys "$path" ||
     mount --bind -o ro "$path" "$path"
 done
-exec ${{{limit}:+timeout -k 5 ${limit}}} {script} "$@"
+exec ${{{limit}:+timeout -k {delay} ${limit}}} {script} "$@"
 """
+
+
+def describe_incomplete(package: str, group: str) -> str:
+    """Return the note for a script that has failed without the data, or has reached its time limit."""
+    return msg(
+        "package_hook.script_incomplete",
+        "the script of {package} could not finish without the data of {group}. That is expected on a "
+        "Standby: the migration runs on the first Active that has this version",
+        package=package,
+        group=group,
+    )
 
 
 def shield_data(mount_points: Iterable[str], hidden: Iterable[str], empty_directory: Path) -> list[str]:
@@ -67,6 +81,7 @@ def shield_data(mount_points: Iterable[str], hidden: Iterable[str], empty_direct
         layers=_words([empty_directory]),
         mount_points=_words(mount_points),
         limit=TIME_LIMIT_VARIABLE,
+        delay=KILL_DELAY_SECONDS,
         script="",
     )
     return ["unshare", "--mount", "--propagation", "slave", "--net", "sh", "-c", isolation, "sh"]
@@ -117,6 +132,7 @@ class Wrappers:
             layers=_words([self._directory / "layers"]),
             mount_points=_words(mount_points),
             limit=TIME_LIMIT_VARIABLE,
+            delay=KILL_DELAY_SECONDS,
             script=copy,
         )
         isolate = _words([self._write(f"isolation/{script.name}", isolation)])

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shlex
+import subprocess
+import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
@@ -13,6 +18,7 @@ import pytest
 
 from hasys.config.state import records
 from hasys.reconciler.cluster.persistent_object_cache import read_objects
+from hasys.reconciler.upgrades.installer import TAKEOVER_SCRIPT_SECONDS
 from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, REVERT, Restriction
 from hasys.v1 import api_pb2 as api
 from tests.support.cli.fixtures import cluster_dir, hasys  # noqa: F401
@@ -180,8 +186,7 @@ def test_scriptlet_that_ran_on_the_active_without_the_hook_is_not_repeated(
 
 def test_postponed_scriptlets_wait_for_the_lock_of_rpm(nodes: Nodes) -> None:
     n1, _ = nodes
-    with (n1.root / "var/lib/rpm/.rpm.lock").open("a") as lock:
-        fcntl.lockf(lock, fcntl.LOCK_EX)
+    with locking(n1.root / "var/lib/rpm/.rpm.lock"):
         assert n1.request(MIGRATE).is_postponed
 
 
@@ -266,3 +271,70 @@ def test_takeover_installs_whether_or_not_the_preferred_mirror_answers(
         server.shutdown()
     assert (problem, n2.package, site.migrations) == ("", "2.0-1", ONCE)
     assert (site.directory / "ran").exists() or not is_reachable
+
+
+@pytest.mark.timeout(300)
+def test_takeover_stops_a_scriptlet_that_hangs_and_finishes_the_transaction(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    hang = f"sleep {2 * TAKEOVER_SCRIPT_SECONDS}; touch {site.directory}/waited"
+    site.publish("2.0-1", f"mkdir {site.directory}/ran || ({hang})\n%posttrans\ntouch {site.directory}/finished")
+    n1.upgrade()
+    (site.directory / "finished").unlink()
+    assert (n2.take_over(n1), n2.package, site.migrations) == ("", "2.0-1", ONCE)
+    assert [(site.directory / name).exists() for name in ("waited", "finished")] == [False, True]
+
+
+DNF_LOCKS = ["var/lib/dnf/rpmdb_lock.pid", "var/cache/dnf/metadata_lock.pid", "var/cache/dnf/download_lock.pid"]
+
+
+@contextmanager
+def locking(file: Path) -> Iterator[int]:
+    """Hold a lock of dnf or rpm, and yield the PID of the holder. It gives up in the end, so that no test hangs."""
+    file.parent.mkdir(parents=True, exist_ok=True)
+    if file.suffix != ".pid":
+        with file.open("a") as lock:
+            fcntl.lockf(lock, fcntl.LOCK_EX)
+            yield os.getpid()
+        return
+    with subprocess.Popen(["sleep", "90"]) as holder:
+        threading.Thread(target=holder.wait, daemon=True).start()  # To dnf, a zombie still has the lock.
+        file.write_text(str(holder.pid))
+        try:
+            yield holder.pid
+        finally:
+            holder.kill()
+
+
+@pytest.mark.parametrize("lock", [*DNF_LOCKS, "var/lib/rpm/.rpm.lock"])
+def test_job_of_a_takeover_leaves_the_wait_for_a_lock_to_the_agent(site: RpmSite, nodes: Nodes, lock: str) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", f"touch {site.directory}/ran")
+    n1.upgrade()
+    (site.directory / "ran").unlink()
+    code = (
+        "from hasys.config.node_yaml_parser import load; from pathlib import Path; "
+        "from hasys.reconciler.upgrades.gate import PackageGate; "
+        f"print(*PackageGate(load(Path('{n2.config.path}')), None, None).find_package_manager())"
+    )
+    ask_agent = shlex.join((sys.executable, "-c", code))
+    with locking(n2.root / lock) as pid:
+        assert has_message(n2.take_over(n1), "upgrades.too_old")
+        assert n2.sh(ask_agent).split() == [str(pid)]
+    assert n2.sh(ask_agent).split() == []
+    assert (n2.take_over(n1), n2.package, (site.directory / "ran").exists()) == ("", "2.0-1", True)
+
+
+def test_standby_waits_for_the_lock_of_another_dnf(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    site.publish("2.0-1", f"touch {site.directory}/ran")
+    n1.upgrade()
+    (site.directory / "ran").unlink()
+    (dnf := n2.root / "bin/dnf").write_text(  # The other dnf takes its lock just before the first transaction.
+        f"""#!/bin/sh
+        case "$*" in *--cacheonly*) mkdir {site.directory}/locked && echo $$ >/var/lib/dnf/rpmdb_lock.pid ;; esac
+        timeout 90 /usr/bin/dnf "$@"
+        """
+    )
+    dnf.chmod(0o755)
+    assert (n2.request(FOLLOW, versions={"ledger": "2.0-1"}).problem, n2.package) == ("", "2.0-1")
+    assert (site.directory / "ran").exists()
