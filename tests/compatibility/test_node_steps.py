@@ -48,6 +48,7 @@ LATER_STEPS: set[object] = {
     group_steps.skip_quarantine,
     pg.inspect_entry,
     pg.repair_settings,
+    service_steps.copied_holds,
     volume_steps.stage,
     volume_steps.stage_part,
     volume_steps.commit,

@@ -19,6 +19,8 @@ import click
 import pytest
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
+from hasys.api.schema.node_steps import service_steps
+from hasys.api.schema.node_steps.base import parse_command
 from hasys.api.schema.unfinished_commands import SILENCE_SECONDS
 from hasys.cli import cluster_connection
 from hasys.cli.commands import member
@@ -30,13 +32,15 @@ from hasys.model.group_change import FileStamp
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
 from hasys.model.preparation import StandbyPlan
 from hasys.model.scheduled_jobs import Job, JobPlan
-from hasys.model.service_protection import Prerequisites, ServiceProfile, UnitProfile
+from hasys.model.service_protection import Findings, Prerequisites, ServiceProfile, UnitProfile
 from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings.layout import Layout, layout_of
 from hasys.workflows.membership.members import evacuate_and_remove
 from hasys.workflows.timed_stops import STOP_SECONDS
 from hasys.workflows.tracking import Superseded, track_command
 from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
+from tests.support.cli.simulated_nodes import exited
 from tests.support.messages import has_message, pattern
 
 ADDRESS = "192.0.2.100/24"
@@ -744,6 +748,21 @@ def test_rollback_gives_the_jobs_back_after_a_slow_step_has_taken_them() -> None
         cluster.run(*PROTECT.split(), "--no-module", after_step=after_step)
         cluster.sleep(6)
         assert ended == ["take-jobs", "hand-back"]
+
+
+@pytest.mark.parametrize("other", ["answers", "is older", "is down"])
+def test_deletion_names_the_holds_that_stay(other: str) -> None:
+    async def run_command(node: str, command: Sequence[str]) -> pb.RunResult | None:
+        if node == "n2" and parse_command(command) == service_steps.copied_holds(("db",)):
+            return exited(output=service_steps.copied_holds.reply.write(Findings(warnings=("n2 keeps a hold",))))
+        return exited(2) if other == "is older" else None
+
+    with prepared(Scenario("", (SERVICE,))) as cluster:
+        cluster.nodes.run_command = run_command
+        if other == "is down":
+            cluster.nodes.cut_power("n1", boots=False)
+            cluster.sleep(60)
+        assert "warning: n2 keeps a hold" in cluster.must_run("delete", "group", "db", "--no-wait")
 
 
 def test_deletion_and_uninstall_name_the_command_that_gives_the_jobs_back(tmp_path: Path) -> None:

@@ -98,6 +98,12 @@ def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
     has_notifier = config.me.runs_groups and os.access(NOTIFIER_DIR, os.W_OK) and config.ca.exists()
     if has_notifier and (remove_notifier := REMOVE_NOTIFIER.find()):
         remove_notifier(config)  # It has the passwords of the contacts.
+    if config.me.runs_groups:
+        from hasys.reconciler.upgrades.installer import describe_copies
+
+        with suppress(OSError):  # A package database that cannot be read must not keep the node's keys here.
+            for warning in describe_copies(config):
+                on_progress(warning)
     if ca_has_copy:
         shutil.rmtree(config.path.parent.parent / "ca")
     _remove_member_files(config, on_progress)

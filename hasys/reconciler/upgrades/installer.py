@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import partial
@@ -147,9 +147,9 @@ def set_pins(name: str, pins: str, *, replaces: bool) -> bool:
     return True
 
 
-def describe_copies(config: NodeConfig, group: str) -> list[str]:
-    """Name the holds and pins that a deleted group leaves. They stay, because the service may go on running here."""
-    found, removals = notes.find(config.data_dir, group), []
+def describe_copies(config: NodeConfig, groups: Collection[str] | None = None) -> list[str]:
+    """Name the holds and pins that these groups leave, by default all. They stay, as the service may go on here."""
+    found, removals = notes.find(config.data_dir, groups), []
     installed = packages.read_installed({name for own in found for name in (*own.copied_holds, *own.copied_pins)})
     for name, package in installed.items():
         if package.is_held and any(name in own.copied_holds for own in found):

@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 import yaml
 
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
+from hasys.resources.systemd_unit.upgrades import notes, packages
+from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.membership.members import check_can_leave
@@ -90,7 +93,9 @@ spec: {address: 10.0.0.100/24, interface: {n1: eth0, n2: ens3}}
 
 
 @pytest.mark.slow
-def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(cluster: RealCluster, tmp_path: Path) -> None:
+def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(
+    cluster: RealCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     cluster.run_ok("apply", "-f", "-", text=GROUP)
     args = ("leave", "--yes", "--config", cluster.directory / "n2")
     assert has_message(cluster.run_refused(*args), "leave.still_running")
@@ -100,7 +105,14 @@ def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(cluster: Re
     cluster.kill("n2")
     drop_in_dir = tmp_path / "none" / "hasys-real-n2-agent.service.d"
     drop_in_dir.mkdir(parents=True)  # As ``systemctl edit`` does.
-    assert has_message(cluster.run_ok(*args), "leave.removed_ca_kept")
+    with notes.editing(load(cluster.directory / "n2" / "node.yaml").data_dir, "uid") as own:
+        own.group, own.copied_holds = "web", ("ledger",)
+    monkeypatch.setattr(
+        packages, "read_installed", lambda names: dict.fromkeys(names, Installed("1", "1", is_held=True))
+    )
+    output = cluster.run_ok(*args)
+    assert has_message(output, "leave.removed_ca_kept")
+    assert has_message(output, "upgrades.copies_stay", node="n2", command="apt-mark unhold ledger")
     assert not (cluster.directory / "n2").exists()
     assert not drop_in_dir.exists()
 

@@ -27,7 +27,7 @@ STOP_SECONDS = 2.0
 BOOT_SECONDS = 5.0
 _QUERY = re.compile(
     r"^(test|stat) |command -v|is-active|is-enabled|ip neigh|grep -rn|\.service (bind|networking)$"
-    r"|^hasys node \w+ (check|sample-files|load|used|state|sockets|manager-check)\b| upgrade check"
+    r"|^hasys node \w+ (check|sample-files|load|used|state|sockets|manager-check|copied-holds)\b| upgrade check"
     r"|^hasys node service (offer|withdraw-offer|plan-preparation) "
     r"|^hasys node (backups (list|open)|backup-setup (inspect|has-mark|create-key|export-secrets)) "
     r'|^hasys data restore-step \w+ outcome |^hasys node service repair-software .*"dry_run": ?true'
@@ -324,7 +324,7 @@ _REPLIES: dict[str, object] = {
     **{f"service {step}": {"is": "Findings"} for step in ("check", "check-paths", "manager-check", "hand-back")},
     **{f"volume {step}": {} for step in ("make", "first", "may_extend", "extend")},
     **{f"service {step}": [] for step in ("sockets", "sample-files", "check-writes")},
-    "service check-replicable": {"is": "Findings"},
+    **{f"service {step}": {"is": "Findings"} for step in ("check-replicable", "copied-holds")},
     "service plan-preparation": {"node": "n2"},
     "volume used": {"bytes": 1},
     "volume stage": True,

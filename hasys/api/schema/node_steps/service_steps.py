@@ -64,6 +64,11 @@ def forget(group: str) -> None:
     """Delete the saved handback of a group."""
 
 
+@step("node service copied-holds", JSON_VALUE, timeout=20)
+def copied_holds(groups: tuple[str, ...]) -> Findings:
+    """Return a warning if the node has holds or pins that were copied for these groups."""
+
+
 @step("node service manager-check", JSON_VALUE, abridge=_fewer_findings)
 def manager_check(request: ManagerCheck) -> Findings:
     """Return why the node cannot run the web manager."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -45,10 +45,10 @@ def read(data_dir: Path, uid: str) -> Notes:
     return Notes()
 
 
-def find(data_dir: Path, group: str) -> list[Notes]:
-    """Return the notes of the present and former groups of this name for which holds or pins were copied."""
+def find(data_dir: Path, groups: Collection[str] | None) -> list[Notes]:
+    """Return the notes of the present and former groups for which holds or pins were copied. None selects all."""
     found = (read(data_dir, file.stem) for file in sorted((data_dir / _DIRECTORY).glob("*.json")))
-    return [notes for notes in found if notes.group == group]
+    return [notes for notes in found if notes.group and (groups is None or notes.group in groups)]
 
 
 def read_signature(data_dir: Path, uid: str) -> object:

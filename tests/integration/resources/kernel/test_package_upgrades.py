@@ -343,7 +343,8 @@ def test_job_of_a_takeover_leaves_the_wait_for_apt_to_the_agent(site: Site, node
     assert sum(map(int, re.findall(r"Lock::Timeout=(\d+)", (n2.root / "calls").read_text()))) in range(1, 30)
 
 
-def test_unprotect_names_the_holds_and_pins_that_were_copied(nodes: tuple[Node, Node]) -> None:
+@pytest.mark.parametrize("call", ["hand_back](request)", "copied_holds](('app',))"])
+def test_removal_names_the_holds_and_pins_that_were_copied(nodes: tuple[Node, Node], call: str) -> None:
     n2 = nodes[1]
     script = (
         "from hasys.config.node_yaml_parser import load; from pathlib import Path; "
@@ -351,7 +352,7 @@ def test_unprotect_names_the_holds_and_pins_that_were_copied(nodes: tuple[Node, 
         "from hasys.api.schema.node_steps import service_steps; "
         "from hasys.model.service_protection import Findings, Handback; steps.hand_back = lambda *_: Findings(); "
         f"handlers = steps.get_handlers(load(Path('{n2.config.path}'))); request = Handback('app', 'n1', ()); "
-        "handlers[service_steps.save](request); print(*handlers[service_steps.hand_back](request).warnings)"
+        f"handlers[service_steps.save](request); print(*handlers[service_steps.{call}.warnings)"
     )
     unprotect = shlex.join((sys.executable, "-c", script))
     n2.request(RESTRICT, restrictions={"ledger": Restriction(True, "version 1.* 1001", "")})

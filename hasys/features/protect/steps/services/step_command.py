@@ -60,8 +60,11 @@ def get_handlers(config: NodeConfig) -> Handlers:
         finally:  # The jobs must not stay off because a service fails to start.
             job_steps.release(config, request.group, None, request.holder)
         is_deleted = _record_file(directory, request.group).exists()  # Otherwise only some units have left the group.
-        copies = describe_copies(config, request.group) if is_deleted else ()
+        copies = describe_copies(config, [request.group]) if is_deleted else ()
         return replace(findings, warnings=(*findings.warnings, *copies))
+
+    def copied_holds(groups: tuple[str, ...]) -> Findings:
+        return Findings(warnings=tuple(describe_copies(config, groups)))
 
     return dict(
         (
@@ -74,6 +77,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             service_steps.save.handled_by(save),
             service_steps.load.handled_by(load),
             service_steps.forget.handled_by(forget),
+            service_steps.copied_holds.handled_by(copied_holds),
             *path_changes.get_handlers(config).items(),
         )
     )
