@@ -5,12 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
+from itertools import chain
 
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import differences, protobuf_time_conversion
 from hasys.api.schema.displayed_status import effective_role
+from hasys.api.schema.failover_timeline import is_takeover
 from hasys.api.schema.failure_history import FailureHistory
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.unfinished_commands import records_to_show
@@ -33,6 +35,7 @@ from hasys.placement import group_rules, network_fault_failover
 from hasys.placement.displayed_node_role import (
     ACTIVE,
     FAILED,
+    STARTING,
     explain_not_standby,
     find_survivor,
     is_record_unconfirmed,
@@ -353,9 +356,13 @@ class StatusBuilder:
                 hindered[candidate.node] = obstacle
         actives = [node for node, role in sorted(result.nodes.items()) if role == ACTIVE]
         result.active = info.assignment.node if info.assignment.node in actives else next(iter(actives), "")
-        if failure := self._find_lone_failure(info, result.active):
+        told = self._find_lone_state(info, result.active)
+        if told.reason == "GroupFailed":
             result.nodes[result.active] = FAILED
-            result.phase, result.active, reason = Phase.FAILED.value, "", get_prose(failure, "cause")
+            result.phase, result.active, reason = Phase.FAILED.value, "", get_prose(told, "cause")
+        elif told.reason == "FailoverStarted" and result.phase == Phase.RUNNING and result.active == survivor:
+            result.nodes[survivor], result.phase, result.active = STARTING, Phase.STARTING.value, ""
+            reason = msg("placement.starting_on", "starting on {node}", node=survivor)
         if info.farm:
             instances = {
                 node: self._machine.group(instance.name) for node, instance in instances_by_node(info, view).items()
@@ -391,16 +398,16 @@ class StatusBuilder:
             result.failover_bound.CopyFrom(_rounded_duration(bound))
         return result
 
-    def _find_lone_failure(self, group: Group, node: str) -> pb.Event | None:
-        """Return the event in which a node has recorded that its takeover has failed, unless that has ended since.
+    def _find_lone_state(self, group: Group, node: str) -> pb.Event:
+        """Return the event with the latest result of a node's takeover, or else its beginning, or else an empty one.
 
         The store refuses the states of the resources until the node runs them at the leader's epoch.
         """
         if (epoch := group.seen.override_epochs.get(node)) is None:
-            return None
-        events = (obj.event for obj in self._machine.iterate_newest_events(group.name) if obj.event.epoch == epoch)
-        last = next((event for event in events if event.reason in ("GroupRunning", "GroupFailed")), None)
-        return last if last is not None and last.reason == "GroupFailed" else None
+            return pb.Event()
+        events = [obj.event for obj in self._machine.iterate_newest_events(group.name) if obj.event.epoch == epoch]
+        results = (event for event in events if event.reason in ("GroupRunning", "GroupFailed"))
+        return next(chain(results, filter(is_takeover, events)), pb.Event())
 
     def _explain_no_quorum(self, status: pb.GroupStatus) -> str:
         """Return the reason that a group shows while this member has no quorum, with its last recorded state."""

@@ -27,11 +27,14 @@ pytestmark = pytest.mark.anyio
     [
         ((), ("Running", "", "n2", "Active")),
         ((("GroupFailed", 2), ("GroupRunning", 2)), ("Running", "", "n2", "Active")),
+        ((("GroupRunning", 1), ("FailoverStarted", 2)), ("Starting", "starting on n2", "", "Starting")),
+        ((("GroupRunning", 2), ("FailoverStarted", 2)), ("Running", "", "n2", "Active")),
+        ((("FailoverStarted", 2), ("GroupRunning", 2)), ("Running", "", "n2", "Active")),
         ((("GroupFailed", 1),), ("Running", "", "n2", "Active")),
         ((("GroupRunning", 2), ("GroupFailed", 2)), ("Failed", "app: exit status 1", "", "Failed")),
     ],
 )
-async def test_group_is_running_unless_the_survivor_has_recorded_its_failure(
+async def test_group_is_running_unless_the_events_of_the_survivor_say_otherwise(
     recorded: tuple[tuple[str, int], ...], expected: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running_controllers() as env:
@@ -40,6 +43,7 @@ async def test_group_is_running_unless_the_survivor_has_recorded_its_failure(
         await env.settle()
         for reason, epoch in recorded:
             event = pb.Event(reason=reason, epoch=epoch, id=reason, node="n2", cause="app: exit status 1")
+            event.actor = "agent/n2"
             event.regarding.CopyFrom(pb.Key(kind="Group", name="web"))
             await env.write(Mutation(record=event))
         clock = asyncio.get_running_loop().time
