@@ -152,10 +152,13 @@ class ObservedGroups:
         name, node, override = view.name, self._node, self._overrides.get(view.name)
         is_forced = override is not None and not override.get("byPolicy")
         operator = msg("local_override.by_operator", "operator request")
+        members = filter(None, map(kinds.unwrap_resource, self._machine.members_of(name).values()))
+        degraded = {resource.metadata.name for resource in members if resource.status.degraded}
         problems = [
             concat(row.name, ": ", get_prose(row, "message") or row.state)
             for row in view.resources
-            if local_phase and row.state != "Running" and (row.message or row.state == "Failed")
+            if local_phase and (row.state != "Running" or row.name in degraded)
+            if row.message or row.state == "Failed" or row.name in degraded
         ]
         if local_phase in _STOPPED_PHASES:
             reason = msg("local_operation.stopped", "{group} is stopped; run 'hasys start {group}'", group=name)
@@ -191,7 +194,7 @@ class ObservedGroups:
                 "the group is not monitored, because the agent of {node} is not running; run 'hasys doctor' on {node}",
                 node=node,
             )
-        if local_phase not in ("", Phase.RUNNING):
+        if local_phase not in ("", Phase.RUNNING) or (local_phase and degraded):
             restarting = msg("observation.restarting", "a resource is restarting")
             return Phase.DEGRADED, join_texts("; ", problems) or restarting
         return Phase.RUNNING, ""

@@ -104,6 +104,7 @@ class LocalOperations:
                 if held is not None and phase:
                     condition = held.conditions.get(resource_name, ResourceCondition())
                     status.node, status.state = node, condition.state.value
+                    status.degraded = condition.degraded and condition.state is State.RUNNING
                     set_prose(status, message=condition.message)
                     unsent = reporter.get_unsent_replica_status(kinds.ref_of(obj))
                     if replica := unsent or resource.status.copies.get(node):

@@ -29,7 +29,9 @@ def event(reason: str, kind: str, name: str, at: int, duration: int = 0) -> pb.E
     return pb.Event(reason=reason, node="n1", epoch=2, **fields)
 
 
-def observe(guard: dict[str, Any], phase: str = "", *, is_failed=False, nodes=("n1", "n2")) -> api.StatusResponse:
+def observe(
+    guard: dict[str, Any], phase: str = "", *, is_failed=False, nodes=("n1", "n2"), **resource: object
+) -> api.StatusResponse:
     """Return the status on n1, whose store has no groups, as after a boot. The lost n2 was the Active."""
     member = {"group": "web", "name": "app"}
     assigned = {"phase": phase, "assignment": {"node": "n2", "epoch": 1}}
@@ -37,7 +39,7 @@ def observe(guard: dict[str, Any], phase: str = "", *, is_failed=False, nodes=("
     agent.objects.add(
         group={"metadata": {"name": "web"}, "spec": {"nodes": [{"name": name} for name in nodes]}, "status": assigned}
     )
-    agent.objects.add(application={"metadata": member, "status": {"node": "n1", "state": phase}})
+    agent.objects.add(application={"metadata": member, "status": {"node": "n1", "state": phase, **resource}})
     result = {"n1": {"state": "Failed", "epoch": 2}}
     agent.objects.add(monitor={"metadata": {**member, "name": "check"}, "status": {"nodes": result}})
     agent.events.append(event("NodeLost", "Node", "n2", 102, 2))
@@ -92,6 +94,12 @@ def test_each_state_has_its_phase_and_advises_only_what_is_needed(guard, local_p
     (group,) = observe(guard, local_phase, is_failed=local_phase == "Failed").groups
     assert (group.phase, group.typed_reason.kind) == (phase, kind)
     assert ("hasys recover" in group.reason, "--force" in group.reason) == (kind == "NotHeld", kind == "WritesBlocked")
+
+
+@pytest.mark.parametrize(("degraded", "expected"), [(True, ("Degraded", "app: a note")), (False, ("Running", ""))])
+def test_degraded_resource_degrades_its_group_as_under_a_leader(degraded: bool, expected: tuple[str, str]) -> None:
+    (group,) = observe(TAKEOVER, "Running", degraded=degraded, message="a note").groups
+    assert (group.phase, group.reason) == expected
 
 
 def test_no_recovery_is_advised_for_a_group_that_runs_only_on_the_lost_node() -> None:

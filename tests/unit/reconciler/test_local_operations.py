@@ -95,6 +95,13 @@ async def test_paused_group_waits_for_a_retry_which_reports_its_result(tmp_path:
         assert survivor.take_actions() == ["start site"] * 2
 
 
+async def test_observation_says_which_resource_is_degraded(tmp_path: Path) -> None:
+    async with alone(tmp_path) as survivor:
+        survivor.agent.drivers["db"].set_state(State.RUNNING, "its script has failed", degraded=True)
+        objects = survivor.operations.observe().objects
+        assert [obj.application.metadata.name for obj in objects if obj.application.status.degraded] == ["db"]
+
+
 async def test_restart_follows_the_start_order(tmp_path: Path) -> None:
     async with alone(tmp_path) as survivor:
         assert await survivor.run("Restart") == ""
