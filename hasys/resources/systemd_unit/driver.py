@@ -240,6 +240,9 @@ class SystemdService(Service):
         async with self._job_deadline(self._start_timeout, status) as deadline:
             with deadline.scope():
                 code, output = await self._systemctl.call("start", "--", *triggers, self._unit, timeout=math.inf)
+                if not code and job_progress.can_wait_for_user(status):
+                    started = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
+                    await job_progress.wait_for_execution(started, self.on_progress)
                 if not code and job_progress.find_database(status) == "postgresql":
                     await job_progress.wait_for_recovery(await self._query_unit(START_QUERY_TIMEOUT_SECONDS))
                 if not code or (output and not await self._has_systemd_timed_out(deadline)):
@@ -258,7 +261,8 @@ class SystemdService(Service):
     async def has_unfinished_start(self) -> bool:
         with contextlib.suppress(TemporaryError), anyio.move_on_after(QUERY_TIMEOUT_SECONDS):
             status = await self._query_unit()
-            return status["SubState"].startswith("start") or await job_progress.is_recovering(status)
+            is_starting = status["SubState"].startswith("start") or job_progress.is_unexecuted(status)
+            return is_starting or await job_progress.is_recovering(status)
         return False
 
     async def wait_for_dependencies(self, names: Sequence[str]) -> None:

@@ -22,6 +22,7 @@ from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import TemporaryError
 from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS
 from hasys.util.files import read_note
+from hasys.util.waiting import Attempts
 
 TIMEOUT_MARGIN_SECONDS = 5.0
 """The amount by which systemd's timeouts exceed those of the manifest, so that hasys times out first."""
@@ -30,6 +31,7 @@ BACKSTOP_SECONDS = 24 * 3600.0
 TIMER_SLACK_SECONDS = 1.0
 """The time by which a timer of systemd may be late."""
 RECOVERY_POLL_SECONDS = 0.2
+_FIRST_POLL_SECONDS, _USUAL_EXECUTION_SECONDS = 0.005, 1.0
 _MAX_STATUS_LENGTH = 200
 _DATABASE = re.compile(r"(postgresql|mysql|mariadb)d?(-[\d.]+)?(@.*)?\.service")
 
@@ -60,6 +62,39 @@ async def is_recovering(status: UnitStatus) -> bool:
 async def wait_for_recovery(status: UnitStatus) -> None:
     while await is_recovering(status):  # noqa: ASYNC110  # PostgreSQL sends no event.
         await anyio.sleep(RECOVERY_POLL_SECONDS)
+
+
+def can_wait_for_user(status: UnitStatus) -> bool:
+    """Return whether systemd calls the unit active before it looks up its user, which may ask a directory server."""
+    return status["Type"] in ("simple", "idle") and bool(status["User"])
+
+
+def is_unexecuted(status: UnitStatus) -> bool:
+    """Return whether the main process of such a unit still runs systemd's code. No property of systemd 252 shows it."""
+    with suppress(OSError):
+        program = Path(f"/proc/{status['MainPID']}/exe").readlink().name.removesuffix(" (deleted)")
+        return can_wait_for_user(status) and program in ("systemd", "systemd-executor")
+    return False
+
+
+async def wait_for_execution(status: UnitStatus, on_wait: Callable[[str], None]) -> None:
+    """Wait until systemd has executed the program. A long wait is reported once, because it is no progress."""
+
+    async def wait(seconds: float) -> bool:
+        async for _ in Attempts(seconds, RECOVERY_POLL_SECONDS, first_interval=_FIRST_POLL_SECONDS):
+            if not is_unexecuted(status):
+                return True
+        return False
+
+    if not await wait(_USUAL_EXECUTION_SECONDS):
+        on_wait(
+            msg(
+                "systemd_unit.not_executed",
+                "systemd has not executed the program yet; check that 'id {user}' answers on this node",
+                user=status["User"],
+            )
+        )
+        await wait(math.inf)
 
 
 class JobDeadline(Deadline):

@@ -37,7 +37,7 @@ PROPERTIES = (
     "Id", "LoadState", "ActiveState", "SubState", "Result", "ExecMainStatus", "ConditionResult", "Job", "Type",
     "RemainAfterExit", "Restart", "Slice", "ControlGroup", "UnitFileState", "TriggeredBy", "ConsistsOf", "BoundBy",
     "RequiredBy", "DropInPaths", "RequisiteOf", "Requires", "Requisite", "BindsTo", "PartOf", "InvocationID",
-    "NotifyAccess", "StatusText", "MainPID", "ControlPID", "TimeoutStartUSec", "TimeoutStopUSec",
+    "NotifyAccess", "StatusText", "MainPID", "ControlPID", "TimeoutStartUSec", "TimeoutStopUSec", "User",
 )  # fmt: skip
 
 

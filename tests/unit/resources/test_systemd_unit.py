@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+import shutil
+import subprocess
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -705,3 +707,42 @@ async def test_quoted_journal_is_short_plain_text_without_secrets(
     output = harness.driver.condition.output
     assert f": {shown};" in harness.condition[1]
     assert (output.startswith(f"opening\n{shown}"), "hunter2" in output) == (True, False)
+
+
+@pytest.fixture(params=["systemd", "systemd (deleted)", "systemd-executor"])
+def forked(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[int, Callable[[], None]]]:
+    """Yield a process with the binary of systemd, and a function that makes it execute another program."""
+    program, argv = shutil.copy("/bin/sh", tmp_path / request.param), ["sh", "-c", "read line; exec cat"]
+    with subprocess.Popen(argv, executable=program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as main:
+
+        def execute() -> None:
+            assert main.stdin
+            assert main.stdout
+            main.stdin.write(b"\nechoed by cat\n")
+            main.stdout.readline()
+
+        yield main.pid, execute
+
+
+@pytest.mark.parametrize("is_executed", [True, False])
+async def test_simple_unit_is_starting_until_systemd_has_executed_its_program(
+    tmp_path: Path, forked: tuple[int, Callable[[], None]], is_executed: bool
+) -> None:
+    """systemd calls it active after the fork, although the lookup of its user may hang."""
+    harness = UnitHarness(tmp_path, restart=pb.Restart(retries=0), start_timeout={"seconds": 30})
+    pid, execute = forked
+    harness.systemd.properties |= {"MainPID": str(pid), "User": "app"}
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(harness.driver.run)
+        await anyio.sleep(20)
+        assert harness.condition[0] is State.STARTING
+        assert has_message(harness.condition[1], "systemd_unit.not_executed", user="app")
+        if is_executed:
+            execute()
+        await anyio.sleep(60)
+        tasks.cancel_scope.cancel()
+    if is_executed:
+        assert harness.condition == (State.RUNNING, "")
+    else:
+        assert (harness.condition[0], harness.systemd.properties["ActiveState"]) == (State.FAILED, "inactive")
+        assert has_message(harness.condition[1], "systemd_unit.start_timeout")
