@@ -32,7 +32,7 @@ from hasys.resources.systemd_unit.upgrades import notes, packages, record
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
-from hasys.util import dataclass_json
+from hasys.util import dataclass_json, systemd
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message, pattern
@@ -345,6 +345,22 @@ def test_only_packages_that_can_migrate_this_data_belong_to_a_group(
     }
     scope = Scope(pb.Group(), {"db": "mariadb.service"}, ("/var/lib/mysql",), (), ("192.0.2.1", "group.example.org"))
     assert packages.find_packages(scope, installed, known) == ["mariadb-server", *["app"] * is_covered]
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [("/usr/sbin/appd -d", ["app"]), ("-/usr/sbin/appd", ["app"]), ("env appd", []), ("/usr/sbin/snake app.py", [])],
+)
+def test_package_of_a_hand_written_units_program_belongs_to_its_group(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, expected: list[str]
+) -> None:
+    (tmp_path / "own.service").write_text(f"[Service]\nExecStart={command}\n")
+    owners = {"/sbin/appd": "app", "/usr/sbin/snake": "python3.11-minimal", "/usr/bin/env": "coreutils"}
+    monkeypatch.setattr(systemd, "UNIT_DIR", tmp_path)
+    monkeypatch.setattr(packages, "_find_owners", lambda paths: {owners[path] for path in paths if path in owners})
+    monkeypatch.setattr(packages, "DBCONFIG_SETTINGS", tmp_path)
+    installed = {name: Installed("1", "1", source=name) for name in owners.values()}
+    assert packages.find_packages(Scope(pb.Group(), {"own": "own.service"}, ("/srv",), ()), installed, ()) == expected
 
 
 def test_hold_or_pin_does_not_end_an_accepted_difference() -> None:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
+import os
 import re
+import shutil
 import socket
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.versions import Installed
-from hasys.util import commands
+from hasys.util import commands, systemd
 from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 from hasys.util.install_hints import APT, detect_package_manager
 
@@ -42,6 +44,13 @@ _NO_SERVICE = re.compile(
     r"|.*-(doc|dev|devel|libs|client|client-core)|lib.*\d[a-z]?"
 )
 """The packages that own a unit or a directory of a group, or share a source with one, but never touch its data."""
+_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+_PROGRAM = re.compile(r"(?m)^ExecStart ?= ?[-@:+!]{0,4}(/usr/(?!local/)\S+|/s?bin/\S+|[\w.-]{1,255}(?!\S))")
+_RUNTIME = re.compile(
+    r"(python|pypy|perl|ruby|lua|tcl|nodejs|npm|java|openjdk|temurin|dotnet|mono|erlang|gunicorn|uwsgi|bash|dash|zsh"
+    r"|busybox|coreutils|util-linux|dpkg|sudo|screen|tmux|docker|containerd|podman)([-.\d].*)?"
+)
+"""The packages whose program a unit starts only to run another one."""
 
 
 def uses_dpkg() -> bool:
@@ -84,24 +93,39 @@ def read_file(file: str) -> Installed:
 def find_packages(scope: Scope, installed: Mapping[str, Installed], known: Collection[str]) -> list[str]:
     """Return the group's packages in the order for their scripts, in which database servers come first.
 
-    These are the owners of its units and directories, the other parts of the same sources, and the applications for
-    which dbconfig-common maintains a database in the group. Libraries and interpreters do not migrate data.
+    These are the owners of its units, of the programs of hand-written units and of its directories, the other parts of
+    the same sources, and the applications for which dbconfig-common maintains a database in the group. Libraries and
+    interpreters do not migrate data.
 
     This may wait for DNS, so only the hook and the job call it. An application that is ``known`` to the group stays in
     it, because a record that some runs of dpkg do not update would repeat a migration.
     """
-    paths = list(scope.mount_points)
+    paths, programs = list(scope.mount_points), list[str]()
     for unit in scope.units.values():
         names = {unit, re.sub(r"@[^.]{0,255}\.", "@.", unit)}
+        programs += _list_programs(names)
         paths += (f"{directory}/{name}" for directory in _UNIT_DIRECTORIES for name in names)
         paths.append(f"/etc/init.d/{unit.removesuffix('.service')}")
-    owners = (name for name in _find_owners(paths) if name in installed and not _NO_SERVICE.fullmatch(name))
-    sources = {installed[name].source for name in owners}
+    owners = _find_owners(paths)
+    if programs:
+        owners |= {name for name in _find_owners(programs) if not _RUNTIME.fullmatch(name)}
+    sources = {installed[name].source for name in owners if name in installed and not _NO_SERVICE.fullmatch(name)}
     found = {name for name, package in installed.items() if package.source in sources}
     found = {name for name in found if not _NO_SERVICE.fullmatch(name)}
     found |= _find_clients(scope, known) & installed.keys()
     servers = tuple(prefix for prefixes in _DATABASE_UNITS.values() for prefix in prefixes)
     return sorted(found, key=lambda name: (not name.startswith(servers), name))
+
+
+def _list_programs(units: Iterable[str]) -> list[str]:
+    """Return the programs of the units that an administrator has written, by each path that a package may list.
+
+    Only the system's directories count, because any other may be on a mount that hangs.
+    """
+    texts = (read_or_empty(systemd.UNIT_DIR / unit, MAX_TEXT_BYTES).decode(errors="replace") for unit in units)
+    named = (name for text in texts for name in _PROGRAM.findall(text))
+    real = {os.path.realpath(name if name.startswith("/") else shutil.which(name, path=_PATH) or "/") for name in named}
+    return sorted({*real, *(path.removeprefix("/usr") for path in real)} - {"/"})
 
 
 def _find_owners(paths: Collection[str]) -> set[str]:
