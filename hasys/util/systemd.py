@@ -51,6 +51,12 @@ def command_line(*arguments: str, program: str = "systemctl") -> tuple[str, ...]
     return (program, "--no-ask-password", *arguments)
 
 
+def list_generated_links(unit: str, runtime_dir: Path | None = None) -> list[Path]:
+    """Return the links through which generators enable a unit. A link's directory is named after what wants it."""
+    links = (runtime_dir or RUNTIME_DIR).parent.glob("generator*/*.*/*")
+    return sorted(link for link in links if link.name == unit)
+
+
 def show_arguments(units: Sequence[str], properties: Sequence[str]) -> tuple[str, ...]:
     """Return the arguments of ``systemctl`` that print these properties, or all if none is named."""
     return ("show", *([f"--property={','.join(properties)}"] if properties else []), "--", *units)

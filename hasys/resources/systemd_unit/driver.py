@@ -54,6 +54,7 @@ from hasys.resources.systemd_unit.systemctl import (
     START_QUERY_TIMEOUT_SECONDS,
     Systemctl,
 )
+from hasys.util import systemd
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.v1 import objects_pb2
 
@@ -191,7 +192,7 @@ class SystemdService(Service):
         if error := self._systemctl.availability_error():
             raise PermanentError(error)
         status = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
-        if error := _find_obstacle(self._unit, status, self._systemctl):
+        if error := await _find_obstacle(self._unit, status, self._systemctl):
             raise PermanentError(error)
         return status
 
@@ -564,20 +565,20 @@ async def preflight_error(unit: str, systemctl: Systemctl) -> str:
     """
     if error := systemctl.availability_error():
         return error
-    return _find_obstacle(unit, (await systemctl.show(unit))[0], systemctl)
+    return await _find_obstacle(unit, (await systemctl.show(unit))[0], systemctl)
 
 
 def _has_loaded_drop_in(status: UnitStatus) -> bool:
     return any(path.endswith(f".d/{unit_checks_and_drop_in.DROP_IN_NAME}") for path in status.get_list("DropInPaths"))
 
 
-def _find_obstacle(unit: str, status: UnitStatus, systemctl: Systemctl) -> str:
-    return unit_checks_and_drop_in.find_obstacle(unit, status, _generator_link(unit, status, systemctl))
-
-
-def _generator_link(unit: str, status: UnitStatus, systemctl: Systemctl) -> Path | None:
-    """Return the link through which a systemd generator enables the unit. ``systemctl disable`` does not remove it."""
-    if status["UnitFileState"] != "enabled-runtime":
-        return None
-    links = systemctl.runtime_dir.parent.glob("generator*/*.*/*")
-    return next((link for link in links if link.name in (unit, status["Id"])), None)
+async def _find_obstacle(unit: str, status: UnitStatus, systemctl: Systemctl) -> str:
+    """``systemctl disable`` does not remove a generator's link, but the link has no effect below a disabled wrapper."""
+    links = []
+    if status["UnitFileState"] == "enabled-runtime":
+        links = systemd.list_generated_links(status["Id"] or unit, systemctl.runtime_dir)
+    wrappers = await systemctl.show(*(link.parent.stem for link in links)) if links else []
+    effective = [link for link, item in zip(links, wrappers, strict=True) if item["UnitFileState"] != "disabled"]
+    if links and not effective:
+        status = UnitStatus({**status.properties, "UnitFileState": "disabled"})
+    return unit_checks_and_drop_in.find_obstacle(unit, status, next(iter(effective), None))

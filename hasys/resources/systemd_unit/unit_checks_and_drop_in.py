@@ -77,6 +77,8 @@ def _disable_advice(unit: str, status: UnitStatus, generator_link: Path | None) 
             "replace 'auto' with 'manual' in {path}, then run 'systemctl daemon-reload'",
             path=file,
         )
+    if (wrapper := generator_link.parent.stem).endswith(".service"):
+        return msg("systemd_unit.advice_disable", "run '{command}'", command=f"systemctl disable {wrapper}")
     return msg(
         "systemd_unit.advice_generator",
         "a systemd generator enables it ({path}), so 'systemctl disable' has no effect; disable it in the "

@@ -309,6 +309,21 @@ async def test_unit_enabled_by_generator_is_reported_as_such(tmp_path: Path) -> 
         assert has_message(harness.condition[1], "systemd_unit.advice_generator")
 
 
+@pytest.mark.parametrize(("wrapper", "state"), [("enabled", State.FAILED), ("disabled", State.RUNNING)])
+async def test_generators_link_counts_only_below_an_enabled_wrapper(tmp_path: Path, wrapper: str, state: State) -> None:
+    def generated(systemd: FakeSystemd) -> None:
+        systemd.properties["UnitFileState"] = "enabled-runtime"
+        systemd.others["all.service"] = {"UnitFileState": wrapper}
+        link = systemd.runtime_dir.parent / "generator/all.service.wants" / UNIT
+        link.parent.mkdir(parents=True)
+        link.symlink_to("/usr/lib/systemd/system/none.service")
+
+    async with running(tmp_path, generated) as harness:
+        await anyio.sleep(5)
+        assert harness.condition[0] is state
+        assert ("systemctl disable all.service" in harness.condition[1]) == (state is State.FAILED)
+
+
 async def test_hung_start_is_stopped_before_next_attempt(tmp_path: Path) -> None:
     def hanging(systemd: FakeSystemd) -> None:
         systemd.hanging_starts = 1

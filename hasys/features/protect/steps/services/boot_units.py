@@ -19,9 +19,20 @@ _POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+)-(.+)\.service")
 _POSTFIX_UNIT = "postfix@-.service"
 
 
+def list_generated_wrappers(unit: str) -> list[str]:
+    """Return the services to which a generator adds a unit, if only disabling them keeps it from starting at boot."""
+    if find_postgresql_config(unit) or unit == _POSTFIX_UNIT:
+        return []
+    return [link.parent.stem for link in systemd.list_generated_links(unit) if link.parent.stem.endswith(".service")]
+
+
+def list_parents(status: UnitStatus) -> list[str]:
+    return list(dict.fromkeys((*status.get_list("PartOf"), *list_generated_wrappers(status["Id"]))))
+
+
 def find_wrappers(status: UnitStatus) -> list[UnitStatus]:
     """Return the units without a process that stand for this service, such as postgresql.service or shop.target."""
-    parents = map(show_unit, status.get_list("PartOf"))
+    parents = map(show_unit, list_parents(status))
     return [
         parent
         for parent in parents

@@ -13,6 +13,7 @@ from hasys.features.protect.steps.services import takeover
 from hasys.features.protect.steps.services.boot_units import (
     POSTGRESQL_CONFIG_DIR,
     find_postgresql_config,
+    list_parents,
     restore_generated_start,
 )
 from hasys.features.protect.steps.services.generated import handover
@@ -116,7 +117,7 @@ def _list_boot_units(unit: str, request: Handback) -> list[str]:
     if not (recorded := request.boot_units.get(unit)):
         return []
     status = show_unit(unit)
-    return [name for name in recorded if name in (unit, *status.get_list("PartOf"), *status.get_list("TriggeredBy"))]
+    return [name for name in recorded if name in (unit, *list_parents(status), *status.get_list("TriggeredBy"))]
 
 
 def _start(unit: str) -> None:

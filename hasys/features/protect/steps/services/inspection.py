@@ -18,7 +18,7 @@ from hasys.api.schema.string_formats import check_directory
 from hasys.directories.storage.standby_read_only_mount import file_system_type, is_write_protected
 from hasys.features.protect.steps.services import host_name, obstacles, processes, skipped_units
 from hasys.features.protect.steps.services.application_paths import HOMES, join_neighbors, select_for_application
-from hasys.features.protect.steps.services.boot_units import find_boot_units
+from hasys.features.protect.steps.services.boot_units import find_boot_units, list_generated_wrappers, list_parents
 from hasys.features.protect.steps.services.data_search import add_found_data
 from hasys.features.protect.steps.services.generated.offers import offer_of
 from hasys.features.protect.steps.services.hosted_applications import find_extensions
@@ -172,7 +172,8 @@ def inspect_units(
     ]
     parts = [_describe_unit(item, service) for item, service in zip(found, services, strict=True)]
     front = next((part for item, part in zip(found, parts, strict=True) if item.is_front), parts[-1])
-    unit, is_application = front.unit, joins_group or len(parts) > 1 or bool(offer_of(statuses[0]))
+    unit = front.unit
+    is_application = joins_group or len(parts) > 1 or bool(offer_of(statuses[0]) or list_generated_wrappers(unit))
     facts = processes.merge_facts(service.facts for service in services)
     users = _find_users(facts.uids)
     own_packages = {name for service in services for name in service.packages}
@@ -432,7 +433,7 @@ def _describe_side_effects(statuses: Sequence[UnitStatus], selection: PathSelect
             "directory of the service",
             path=path,
         )
-    own = {name for status in statuses for name in (status["Id"], *status.get_list("PartOf"))}
+    own = {name for status in statuses for name in (status["Id"], *list_parents(status))}
     for status in statuses:
         related = (name for relation in ("RequiredBy", "BoundBy", "WantedBy") for name in status.get_list(relation))
         if dependents := sorted(

@@ -14,7 +14,7 @@ from pathlib import Path
 from hasys.comparison.local_servers import Endpoint
 from hasys.features.protect.steps.services import processes
 from hasys.features.protect.steps.services.application_paths import select_for_application
-from hasys.features.protect.steps.services.boot_units import find_wrappers
+from hasys.features.protect.steps.services.boot_units import find_wrappers, list_generated_wrappers
 from hasys.features.protect.steps.services.generated import offers
 from hasys.features.protect.steps.services.packages import open_package_database
 from hasys.features.protect.steps.services.path_selection import read_settings, walk_top
@@ -84,7 +84,10 @@ def survey_services(named: Sequence[UnitStatus] = ()) -> Survey:
             settings=[(place, part) for place, line in settings for part in split_line(line)],
             requires=_find_related(status, ("Requires", "Requisite", "BindsTo", "Wants", "PartOf"), aliases),
             after=_find_related(status, ("After",), aliases),
-            targets=[name for name in wrappers[unit] if name.rpartition(".")[0] != unit.partition("@")[0]],
+            targets=[
+                *(name for name in wrappers[unit] if name.rpartition(".")[0] != unit.partition("@")[0]),
+                *list_generated_wrappers(unit),  # Once that is disabled, none of its instances starts at boot.
+            ],
             directories=directories,
         )
     name = socket.gethostname()
