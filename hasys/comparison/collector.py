@@ -196,6 +196,8 @@ class Collector:
         if coverage is not None:
             discovery.note_named_places(findings.references)
             coverage.discover(discovery, request.requirements, pids, self._clock())
+        if request.state and request.requirements.keeps_data:
+            discovery.add_releases(request.state.local_paths)
         defects = self._add_projects(discovery, request)
         jobs = None
         if request.state or request.requirements.jobs or request.requirements.has_jobs:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
@@ -18,12 +17,13 @@ from hasys.comparison.config_text import significant_lines
 from hasys.comparison.examination import LIMIT_SETTING, Examiner, References
 from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import Location, is_below, is_remote
-from hasys.comparison.processes import ProcessUsage, list_unit_cgroups
+from hasys.comparison.processes import ProcessUsage, list_main_commands, list_unit_cgroups
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code, is_in_library
+from hasys.comparison.software.releases import LAUNCHER, find_program, read_release
 from hasys.comparison.software.search import PYTHON, SoftwareSearch
-from hasys.comparison.units import Unit, read_unit
-from hasys.model.difference_rules import USER_LOOKUP
+from hasys.comparison.units import PROGRAM_PATH, Unit, read_unit, split_words
+from hasys.model.difference_rules import SOFTWARE_KEY, USER_LOOKUP, VERSION_KEY
 
 MAX_KEYS = 1500
 """The number of dependencies that one node discovers for one group."""
@@ -36,7 +36,6 @@ MAX_DEPENDENTS = 30
 """A package with more dependents than this is a library or an interpreter, and they are not its plugins."""
 MAX_LOCALES = 50
 """A machine with more locales than this has a package with all of them, which is compared instead."""
-_SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _VOLATILE = ("/proc", "/sys", "/dev", "/run", "/tmp", "/var/tmp", "/var/cache", "/var/lock", "/etc/hasys")  # noqa: S108
 _MACHINE_FILES = frozenset(f"/etc/{name}" for name in (
     "passwd", "group", "shadow", "gshadow", "hosts", "hostname", "resolv.conf", "fstab", "mtab", "machine-id",
@@ -156,6 +155,26 @@ class Discovery:
         for port in usage.ports:
             self._add(f"port:tcp/{port}")
 
+    def add_releases(self, local_paths: Sequence[str]) -> None:
+        """Add the release of each unpackaged program that a unit is there to run, and that may migrate the data."""
+        machine, programs = self._machine, (key for key in self.keys if key.startswith("program:"))
+        has_software = any(key.startswith(SOFTWARE_KEY) for key in self.keys)
+        if not (has_software or any(self._is_unpackaged(key.partition(":")[2]) for key in programs)):
+            return
+        for unit in self._requirements.units:
+            names = [unit]
+            if not read_release(machine, unit).version:  # Only the processes show where a script leads.
+                commands = list_main_commands(machine, list_unit_cgroups(unit), LAUNCHER)
+                names = [path for command in commands if (path := find_program(machine, command))]
+            for name in names:
+                release = read_release(machine, name)
+                sources = [path for path in release.sources if not self._packages.owner_of(machine.locate(path).path)]
+                if release.version and any(not is_below(path, *local_paths) for path in sources):
+                    self._add(VERSION_KEY + name)
+                    for path in sources:  # These are no code, so a repair would otherwise leave the release as it is.
+                        if path.endswith(("/VERSION", "/pyproject.toml")):
+                            self._add(f"file:{path}")
+
     def add_references(self, references: References, depth: int = 0, *, only_etc: bool = False) -> None:
         """Add the files, directories, locales, host names and users that a text mentions."""
         for pattern in references.paths if depth < MAX_REFERENCE_DEPTH else ():
@@ -248,11 +267,13 @@ class Discovery:
 
     def _add_unit_commands(self, unit: Unit) -> None:
         directory = "".join(unit.settings.get("WorkingDirectory", ())).lstrip("-")
-        assignments = (word.partition("=") for value in unit.settings.get("Environment", ()) for word in _split(value))
+        assignments = (
+            word.partition("=") for value in unit.settings.get("Environment", ()) for word in split_words(value)
+        )
         environment = tuple((name, value) for name, _, value in assignments if name in ("PATH", *_MODULE_PATHS))
         for setting, values in unit.settings.items():
             for value in values if setting.startswith("Exec") else ():
-                invocation = Invocation(tuple(_split(value.lstrip("-@+!:"))))
+                invocation = Invocation(tuple(split_words(value.lstrip("-@+!:"))))
                 self._add_invocation(invocation, is_service=setting == "ExecStart")
                 in_context = Invocation(
                     invocation.argv, "", directory if directory.startswith("/") else "", environment
@@ -265,7 +286,7 @@ class Discovery:
         if not invocation.argv:
             return
         environment, directory = dict(invocation.environment), invocation.directory or "/"
-        search_path = environment.get("PATH", _SEARCH_PATH)
+        search_path = environment.get("PATH", PROGRAM_PATH)
         program, *arguments = invocation.final_argv
         self._add_program(self._find_program(program, search_path, directory), is_service=is_service)
         self._add_user(invocation.user)
@@ -286,7 +307,7 @@ class Discovery:
         """
         machine, directory, words = self._machine, invocation.directory or "/", invocation.argv
         if "-c" in words[:-1]:  # The command of sh, su or runuser.
-            words = (*words[: words.index("-c")], *_split(" ".join(words[words.index("-c") + 1 :])))
+            words = (*words[: words.index("-c")], *split_words(" ".join(words[words.index("-c") + 1 :])))
         words = words[:MAX_ARGUMENTS]
         environment = dict(invocation.environment) | dict(word.split("=", 1) for word in words if "=" in word)
         interpreter, main, runs_own_code, scripts = "", "", False, list[str]()
@@ -294,7 +315,7 @@ class Discovery:
         for previous, word in zip(("", *words), words, strict=False):
             path = os.path.normpath(os.path.join(directory, word))
             is_name = _PROGRAM_NAME.fullmatch(word)
-            program = self._find_program(word, environment.get("PATH", _SEARCH_PATH), directory) if is_name else ""
+            program = self._find_program(word, environment.get("PATH", PROGRAM_PATH), directory) if is_name else ""
             if PYTHON.fullmatch(os.path.basename(program)):
                 interpreter = program
                 self._add_software(program)
@@ -359,7 +380,7 @@ class Discovery:
             return ""
         words = [word for word in self._examiner.read_content(script, location).interpreter if word[0] != "-"]
         named = [word for word in words if "=" not in word][: 2 if words and words[0].endswith("/env") else 1]
-        return self._find_program(named[-1], _SEARCH_PATH, "/") if named else ""
+        return self._find_program(named[-1], PROGRAM_PATH, "/") if named else ""
 
     def _find_program(self, name: str, search_path: str, directory: str) -> str:
         """Return the path of a command, or "" if the search path does not have it."""
@@ -389,7 +410,7 @@ class Discovery:
             content = self._examiner.read_content(path, location)
             words = [word for word in content.interpreter if not word.startswith("-")]
             for word in words[: 2 if words and words[0].endswith("/env") else 1]:
-                self._add_program(self._find_program(word, _SEARCH_PATH, "/"), is_service=False)
+                self._add_program(self._find_program(word, PROGRAM_PATH, "/"), is_service=False)
             if not owner and os.path.basename(self._find_interpreter(path)) in _SHELLS:
                 for directory in ("/usr/local/sbin", "/usr/local/bin"):  # A wrapper can call a program by its name.
                     for name in sorted(content.references.words.intersection(self._machine.list_directory(directory))):
@@ -590,13 +611,6 @@ class Discovery:
             return False
         self._add(USER_LOOKUP)
         return user_lookup.is_served_here(self._machine, self._requirements.units)
-
-
-def _split(text: str) -> list[str]:
-    try:
-        return shlex.split(text)
-    except ValueError:
-        return text.split()
 
 
 def _ancestors(path: str) -> Iterator[str]:

@@ -26,6 +26,7 @@ from hasys.comparison.pins import describe_pins
 from hasys.comparison.script_text import is_script, script_lines
 from hasys.comparison.software.digests import SoftwareDigests
 from hasys.comparison.software.listing import DIST_INFO, find_metadata
+from hasys.comparison.software.releases import read_release
 from hasys.comparison.units import is_being_generated, read_unit
 from hasys.model.difference_rules import DEFAULT, LOOKUP_SEPARATOR, NO_PASSWORD, SCRIPT_TEXT, UNLIMITED
 from hasys.model.errors import ConfigRefused
@@ -108,6 +109,7 @@ class Examiner:
         self.machine, self.packages, self.digester = machine, packages, digester
         self._handlers: Mapping[str, Callable[[str], Fact | None]] = {
             "package": self._examine_package,
+            "version": lambda name: _fact(version=read_release(machine, name).version or None),
             "unit": self._examine_unit,
             "limit": self._examine_limit,
             "file": self._examine_file,

@@ -23,6 +23,7 @@ MAX_COMMAND_BYTES = 64 << 10
 _SEARCH_VARIABLES = ("PATH", "HOME", "PYTHONPATH", "CLASSPATH", "NODE_PATH")
 _EXECUTABLE_MAPPING = re.compile(r"^\S+ r-x\S \S+ \S+ \S+ +(/.*?)(?: \(deleted\))?$", re.MULTILINE)
 _UID = re.compile(r"^Uid:\s+\d+\s+(\d+)", re.MULTILINE)
+_PARENT = re.compile(r"^PPid:\s+(\d+)", re.MULTILINE)
 _LISTEN = "0A"
 _FIRST_EPHEMERAL_PORT = 32768
 
@@ -140,6 +141,25 @@ def inspect_processes(machine: Machine, pids: Iterable[int]) -> ProcessUsage:
         port for port, _, inode in listeners if f"socket:[{inode}]" in sockets and port < _FIRST_EPHEMERAL_PORT
     }
     return usage
+
+
+def list_main_commands(machine: Machine, cgroups: Iterable[str], launcher: re.Pattern[str]) -> list[Invocation]:
+    """Return the commands of a service itself, which only launchers have started, and not those of its tools."""
+    parents, launchers = dict[int, int](), set[int]()
+    for pid in islice(find_processes(machine, cgroups), MAX_WRITERS):
+        directory = f"{machine.root}/proc/{pid}"
+        with contextlib.suppress(OSError):
+            if os.readlink(f"{directory}/root") != (machine.root or "/"):
+                continue
+            if not os.path.samefile(f"{directory}/root", machine.root or "/"):  # It is in a container.
+                continue
+            if launcher.fullmatch(os.path.basename(os.readlink(f"{directory}/exe").removesuffix(" (deleted)"))):
+                launchers.add(pid)
+            parents[pid] = int(match[1]) if (match := _PARENT.search(read_virtual_file(f"{directory}/status"))) else 0
+    main = {pid for pid, parent in parents.items() if parent not in parents}
+    while added := {pid for pid, parent in parents.items() if parent in main and parent in launchers} - main:
+        main |= added
+    return [_read_command(machine, pid) for pid in sorted(main - launchers)[:MAX_PROCESSES]]
 
 
 def _read_command(machine: Machine, pid: int) -> Invocation:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from dataclasses import dataclass, field
 
 from hasys.comparison.machine import Machine
@@ -13,6 +14,8 @@ SEARCH_PATH = (
     "/run/systemd/generator.late",
 )  # fmt: skip
 """The directories of units, beginning with the one that takes precedence."""
+PROGRAM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Where systemd looks for the program of a command."""
 _GENERATED_DIR, _SYSV_GENERATOR = SEARCH_PATH[-1], "/lib/systemd/system-generators/systemd-sysv-generator"
 _IGNORED = ("Description", "Documentation", "SourcePath")
 _LIST_PREFIXES = (
@@ -40,6 +43,14 @@ class Unit:
 def read_unit(machine: Machine, name: str) -> Unit:
     """Return a unit without the drop-ins of hasys, which differ between the Active and a Standby."""
     return machine.memoize(("unit", name), lambda: _load(machine, name))
+
+
+def split_words(text: str) -> list[str]:
+    """Return the words of a command or of a list of assignments."""
+    try:
+        return shlex.split(text)
+    except ValueError:
+        return text.split()
 
 
 def is_being_generated(machine: Machine, name: str) -> bool:

@@ -15,7 +15,7 @@ from datetime import UTC, datetime, timedelta
 
 from hasys.model import coverage_advice
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.package_versions import compare_versions
+from hasys.model.package_versions import compare_versions, is_older_release
 from hasys.model.value_class import value_class
 
 PRIVATE_PREFIX = "#"
@@ -26,6 +26,8 @@ COVERAGE_PREFIXES = ("data:", "service:", "layer:", "compose:", "unprotected-job
 """The keys of what an application has outside its group. The remedy changes the group, not a node."""
 SOFTWARE_KEY = "software:"
 """The prefix of the keys for programs that no package provides."""
+VERSION_KEY = "version:"
+"""The prefix of the keys for the release of such a program, which the data records."""
 USER_LOOKUP, LOOKUP_SEPARATOR = "lookup:users", "; "
 """The key for the way in which users are looked up, and the separator of the settings in its value."""
 DIRECTORY_SERVER = re.compile(r"(slapd|dirsrv@.+)\.service")
@@ -81,8 +83,8 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
     """Return whether two nodes have the same dependency, apart from their own names and addresses."""
     if first == second:
         return True
-    if key.startswith(("uid:", "gid:", "password:")) and not (first and second):
-        return True  # The key of the user or group reports that it is missing.
+    if key.startswith(("uid:", "gid:", "password:", VERSION_KEY)) and not (first and second):
+        return True  # The key of the user, the group or the program reports that it is missing.
     if key.startswith("password:"):
         return first.get("value") == second.get("value")
     if key.startswith("data:") and "files" in first:
@@ -284,6 +286,18 @@ def _assess_software(active: NodeFact, standby: NodeFact) -> Assessment:
     else:
         message = msg("difference.content", "the content differs")
     return Assessment(message, is_breaking)
+
+
+def _assess_release(active: NodeFact, standby: NodeFact) -> Assessment:
+    versions = _contrast_attribute("version", active, standby)
+    if is_older_release(active["version"], standby["version"]):
+        return Assessment(msg("difference.version", "version {values}", values=versions), is_breaking=False)
+    message = msg(
+        "difference.release",
+        "version {values}; a node with the older one does not start the group. Accepting this lets it run",
+        values=versions,
+    )
+    return Assessment(message, is_breaking=True)
 
 
 def _assess_job(group: str, active: NodeFact, standby: NodeFact) -> Assessment:
@@ -508,6 +522,7 @@ def _describe_setting(name: str, active: NodeFact, standby: NodeFact) -> str:
 _RULES: Mapping[str, Callable[[NodeFact, NodeFact], Assessment]] = {
     "package": _assess_package,
     "software": _assess_software,
+    "version": _assess_release,
     "user": _assess_user,
     "password": _assess_password,
     "lookup": _assess_lookup,

@@ -9,6 +9,9 @@ _SEGMENT = re.compile(r"([^0-9]*)([0-9]*)")
 _RPM_SEGMENT = re.compile(r"([0-9]+)|([A-Za-z]+)|([~^])")
 _DISTRIBUTION_TAG = re.compile(r"[._+](el|rhel|fc|amzn)[0-9]")
 """Such as the ``.el9`` of ``2.0-5.el9``. A version does not say in any other way that it is that of an RPM package."""
+BUILD_PREFIX = "build-"
+"""Marks the release of an unpackaged program as a digest, which has no order."""
+_PRERELEASE = re.compile(r"(?<=[0-9])(-(?=[A-Za-z])(?!post)|[._]?(?=(a|b|rc|dev)[0-9]|alpha|beta))")
 
 
 def compare_versions(first: str, second: str, *, upstream_only: bool = False) -> int:
@@ -27,6 +30,17 @@ def compare_versions(first: str, second: str, *, upstream_only: bool = False) ->
             if left != right:
                 return -1 if left < right else 1
     return 0
+
+
+def are_ordered(first: str, second: str) -> bool:
+    """Return whether the names of two releases tell which one is older."""
+    return not (first.startswith(BUILD_PREFIX) or second.startswith(BUILD_PREFIX))
+
+
+def is_older_release(first: str, second: str) -> bool:
+    """Compare the versions of npm and pip, in which ``2.0-rc1`` precedes ``2.0``."""
+    versions = (_PRERELEASE.sub("~", version).replace("-", ".") for version in (first, second))
+    return are_ordered(first, second) and compare_versions(*versions) < 0
 
 
 def first_revision(version: str) -> str:

@@ -74,6 +74,9 @@ class StartGate(Protocol):
     async def describe_data(self, group: str) -> Mapping[str, Mapping[str, str]]:
         """Return for each package what the data demands of other nodes, as attributes of the comparison."""
 
+    def note_programs(self, group: str, names: Collection[str]) -> None:
+        """Take note of the unpackaged programs that the comparison has found in a group."""
+
 
 START_GATE: ServiceKey[StartGate] = ServiceKey()
 

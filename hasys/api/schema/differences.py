@@ -20,7 +20,8 @@ BREAKING, NOTABLE = "Breaking", "Notable"
 MAX_SUMMARY_CHARS = 240
 _TEXT_SUFFIX = "/text"
 _KIND_ORDER = (
-    "service", "data", "package", "software", "unit", "user", "group", "uid", "gid", "mount", "program", "library",
+    "service", "data", "package", "version", "software", "unit", "user", "group", "uid", "gid", "mount", "program",
+    "library",
 )  # fmt: skip
 """The kinds that are listed first, because one of their differences often causes many others."""
 
@@ -107,12 +108,12 @@ def _covers(acceptance: pb.DifferenceAcceptance, difference: pb.Difference, node
     )
 
 
-def accepts_versions(group: pb.Group, node: str, package: str, own: str, other: str) -> bool:
+def accepts_versions(group: pb.Group, node: str, package: str, own: str, other: str, prefix: str = "package:") -> bool:
     """Return whether a difference was accepted with the version ``own`` on the node and ``other`` on another one.
 
     The versions in the stored facts do not count, because they lag behind an upgrade.
     """
-    key, comparison = f"package:{package}", group.status.comparison
+    key, comparison = prefix + package, group.status.comparison
     facts = (fact for item in comparison.differences if item.key == key for fact in item.nodes.values())
     states = [{}, *(dict(fact.attributes) for fact in facts)]  # A fingerprint also covers an unmet dependency.
     ours, theirs = (

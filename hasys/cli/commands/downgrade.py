@@ -24,7 +24,7 @@ from hasys.util import dataclass_json
 )  # fmt: skip
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 def downgrade(group: str, config: Path | None, yes: bool) -> None:
-    """Let this node start GROUP although its packages are older than the data.
+    """Let this node start GROUP although its programs are older than the data.
 
     hasys refuses such a start, because a newer version may have migrated the data. Prefer to install that version.
     Run this command as root on the node that has refused. It changes neither packages nor the application's data.

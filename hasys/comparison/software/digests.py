@@ -128,7 +128,7 @@ class SoftwareDigests:
                 if self._clock() > deadline:
                     is_complete = False
                     continue
-                digest = " ".join((_hash_file(item), *listing.describe_script(item, self._digester).values()))
+                digest = " ".join((hash_file(item), *listing.describe_script(item, self._digester).values()))
             hashes[name] = f"{signature}={digest}"
             exact, *forms = digest.split()
             prefix = f"{name}\0{item.info.st_mode & stat.S_IXUSR}\0"
@@ -210,7 +210,7 @@ def _hash_bucket(rows: list[list[str]]) -> list[str]:
     return [_hash(*combination) for combination in product(*rows)]
 
 
-def _hash_file(file: ProgramFile) -> str:
+def hash_file(file: ProgramFile) -> str:
     try:
         if stat.S_ISLNK(file.info.st_mode):
             return _hash("link", os.readlink(file.path))

@@ -21,14 +21,14 @@ MAX_PARTS = 400
 PYTHON = re.compile(r"python[\d.]{0,8}")
 _PROJECT_FILES = ("pyvenv.cfg", "package.json", "pyproject.toml", "requirements.txt", "composer.json", "Gemfile")
 """A directory with one of these files belongs to one program."""
-_NPM_PACKAGE = re.compile(r"(.*?/lib/node_modules)/((?:@[^/]+/)?[^/@][^/]*)")
+NPM_PACKAGE = re.compile(r"(.*?/lib/node_modules)/((?:@[^/]+/)?[^/@][^/]*)")
 _PYTHON_SITE = re.compile(r".*?/lib(64)?/python[\d.]{1,8}/(site|dist)-packages(?=/|$)")
 _PYTHON_SITES = ("lib/{}/dist-packages", "lib/{}/site-packages", "lib64/{}/site-packages")
 _CONVENTIONAL_ROOT = re.compile(
     r"/(opt|srv|usr/local|home/[^/]+|root)/(?!(\.[^/]*|s?bin|lib(64|exec)?|etc|share|include|src|var)(/|$))[^/]+"
     r"|/usr/local/(lib(64|exec)?|share)/(?!(node_modules|(python|perl)[\d.]*|site_\w+|gems|java|[^/-]+-linux-\w+)(/|$))[^/]+"
 )
-_NO_PROJECT = re.compile(
+NO_PROJECT = re.compile(
     r"/(opt|srv|home(/[^/]+)?|s?bin|(etc|lib|snap)(/.*)?|usr(/local(/(etc|share|libexec))?|/(?!local/).*)?|.*/\.local)"
 )
 _EDITABLE_INSTALLATION = re.compile(r".*\.(pth|egg-link)|__editable__.*\.py")
@@ -158,10 +158,10 @@ class SoftwareSearch:
         parents = ["/".join(parts[:end]) for end in range(2, len(parts) + is_directory)]
         if environment := next((item for item in parents if self._machine.locate(f"{item}/pyvenv.cfg").is_file), ""):
             return environment
-        if match := _NPM_PACKAGE.match(path) or _PYTHON_SITE.match(path):
+        if match := NPM_PACKAGE.match(path) or _PYTHON_SITE.match(path):
             return match[0]
         conventional = match[0] if (match := _CONVENTIONAL_ROOT.match(path)) and match[0] in parents else ""
-        candidates = [parent for parent in parents if not _NO_PROJECT.fullmatch(parent)]
+        candidates = [parent for parent in parents if not NO_PROJECT.fullmatch(parent)]
         for parent in candidates:  # A directory such as /opt/VENDOR can hold several projects.
             if self.is_project(parent) and not check_replicable_path(parent):
                 return parent
@@ -182,7 +182,7 @@ class SoftwareSearch:
             yield from self._mark_needed(root, set(_WORD.findall(path.removeprefix(root))[:1]))
         elif not self._is_unpackaged_directory(root):
             return
-        elif package := _NPM_PACKAGE.fullmatch(root):
+        elif package := NPM_PACKAGE.fullmatch(root):
             yield from ((item, True) for item in (root, *self._find_npm_relatives(package[1], package[2])))
         elif self.is_project(root):
             yield from ((item, True) for item in (root, *self._find_editable_sources(root)))
@@ -221,7 +221,7 @@ class SoftwareSearch:
                 for path in (path for path in paths if len(path) <= MAX_PATH_CHARS):
                     root = self._find_root(path, is_directory=True)
                     root = root if root and self.is_project(root) else path
-                    if root != environment and not _NO_PROJECT.fullmatch(root) and self._is_unpackaged_directory(root):
+                    if root != environment and not NO_PROJECT.fullmatch(root) and self._is_unpackaged_directory(root):
                         yield root
 
 

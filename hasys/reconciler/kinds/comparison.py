@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 
 from hasys.api.schema.node_steps import group_steps
@@ -22,8 +22,14 @@ async def wire(agent: Components) -> None:
     checks = get_incomplete_checks(agent)
     reporter = FactReporter(agent.node, agent.cache, collector, agent.store.exchange_facts, groups_cgroup, checks)
     reporter.describe_data = partial(_describe_data, agent)
+    reporter.note_programs = partial(_note_programs, agent)
     agent.step_handlers.update([group_steps.report_facts.handled_by(reporter.report_now)])
     agent.start(reporter)
+
+
+def _note_programs(agent: Components, group: str, names: Collection[str]) -> None:
+    if gate := agent.services.get(START_GATE):
+        gate.note_programs(group, names)
 
 
 async def _describe_data(agent: Components, group: str) -> Mapping[str, Mapping[str, str]]:

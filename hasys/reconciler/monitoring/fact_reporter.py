@@ -1,13 +1,13 @@
 """Report the state of everything that this node's groups depend on, so that the leader can compare the nodes.
 
-The reports affect only the status. No group starts, stops or moves because of them.
+No group stops or moves because of the reports.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
 
@@ -22,6 +22,7 @@ from hasys.comparison.local_servers import MANAGED_DATABASE
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.difference_rules import VERSION_KEY
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import instance_name
 from hasys.model.scheduled_jobs import slice_name
@@ -80,6 +81,8 @@ class FactReporter:
         self._groups_cgroup, self._checks = groups_cgroup, checks
         self.describe_data: Callable[[str], Awaitable[_PackageAttributes]] | None = None
         """See :meth:`hasys.resources.kind_registration.StartGate.describe_data`."""
+        self.note_programs: Callable[[str, Collection[str]], None] = lambda *_: None
+        """See :meth:`hasys.resources.kind_registration.StartGate.note_programs`."""
         self._digest_key = b""
         self._keys: dict[str, api.GroupKeys] = {}
         self._reports: dict[str, api.GroupFacts] = {}
@@ -212,6 +215,9 @@ class FactReporter:
             if is_due or await self._collector.run(Collector.has_changed):
                 results = await self._collector.run(Collector.collect, requests, self._digest_key)
                 results = {name: _add_data(result, data[name]) for name, result in results.items()}
+                for name, result in results.items():
+                    releases = (key for key in result.discovered if key.startswith(VERSION_KEY))
+                    self.note_programs(name, [key.removeprefix(VERSION_KEY) for key in releases])
                 was_unfinished = self._is_unfinished
                 self._is_unfinished = await self._collector.run(Collector.is_unfinished)
                 if was_unfinished or self._is_unfinished or results != self._results:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.reconciler.components import Components
 from hasys.reconciler.upgrades.follower import PackageFollower
-from hasys.reconciler.upgrades.gate import PackageGate
+from hasys.reconciler.upgrades.program_gate import ProgramGate
 from hasys.resources.kind_registration import START_GATE
 from hasys.util import systemd
 
@@ -12,5 +12,6 @@ from hasys.util import systemd
 def start_package_services(agent: Components) -> None:
     """Start them once. Their jobs need systemd."""
     if systemd.is_running() and agent.services.get(START_GATE) is None:
-        agent.services[START_GATE] = gate = PackageGate(agent.config, agent.cache, agent.reporter.record_event)
+        agent.services[START_GATE] = gate = ProgramGate(agent.config, agent.cache, agent.reporter.record_event)
+        agent.start(gate)
         agent.start(PackageFollower(agent.config, agent.cache, gate))

@@ -1,9 +1,12 @@
-"""Test that the upgrade of programs from npm and pip is reported, and that a repair leaves equal trees."""
+"""Test the upgrade of programs from npm, pip and archives: its report, its repair, and a failover before that."""
+
+from pathlib import Path
 
 import pytest
 
+from tests.e2e.applications.disaster import ACCESS, open_disaster
 from tests.e2e.applications.images import Software
-from tests.e2e.applications.office import VIP, open_office
+from tests.e2e.applications.office import VIP, Office, open_office
 from tests.e2e.manual.images import Images
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -41,7 +44,7 @@ def test_upgrade_is_reported_and_repaired_with_its_deletions(images: Images) -> 
         office["n1"].run(_UPGRADE)
         for name in ("node_modules/board", "meter.dist-info"):
             office.wait_success("n1", f"hasys doctor diff board | grep {name}")
-        office.wait_success("n1", "hasys status | grep 'not redundant.*software:'")
+        office.wait_success("n1", "hasys status | grep 'not redundant.*version:board.service'")
 
         office.sh("n1", "hasys doctor diff board --fix --yes")
         first, second = (office[name].run(f"find {_BOARD} | sort").output for name in ("n1", "n2"))
@@ -54,3 +57,126 @@ def test_upgrade_is_reported_and_repaired_with_its_deletions(images: Images) -> 
         office.wait_redundant("board")
         office.sh("n1", "hasys switchover board")
         office.wait_success("n1", f"curl -s {VIP}:1880 | grep n=2")
+
+
+_SERVER = """#!/usr/bin/env python3
+import http.server, pathlib
+FORMAT = 1
+file = pathlib.Path("/var/lib/NAME/format")
+file.write_text(str(max(FORMAT, int(file.read_text() if file.exists() else 0))))  # The migration.
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.wfile.write(f"HTTP/1.0 200 OK\\r\\n\\r\\ncode={FORMAT} data={file.read_text()}".encode())
+http.server.HTTPServer(("", PORT), Handler).serve_forever()
+"""
+_MIGRATING = f"""
+cat >/root/server <<'END'
+{_SERVER}END
+create() {{
+  mkdir -p $(dirname $3); sed "s/NAME/$1/; s/PORT/$2/" /root/server >$3; chmod +x $3
+  printf '%s\\n' [Service] StateDirectory=$1 "ExecStart=$4" [Install] WantedBy=multi-user.target \\
+    >/etc/systemd/system/$1.service
+  systemctl enable $1
+}}
+create board 8001 {_BOARD}/cli.js /usr/local/bin/board
+echo '{{"version": "1.0.0"}}' >{_BOARD}/package.json; ln -s ../lib/node_modules/board/cli.js /usr/local/bin/board
+create meter 8002 {_SITE}/meter.py '/usr/bin/python3 -m meter'
+mkdir {_SITE}/meter-1.dist-info; printf '%s,,\\n' meter.py meter-1.dist-info/RECORD >{_SITE}/meter-1.dist-info/RECORD
+create shop 8003 /opt/shop-1.0/bin/shop /opt/shop/bin/shop; ln -s shop-1.0 /opt/shop
+"""
+_PROGRAMS = f"{_BOARD}/cli.js {_SITE}/meter.py /opt/shop/bin/shop"
+
+
+def _install_release(office: Office, node: str, old: int, new: int) -> None:
+    """Do what npm, pip and tar do."""
+    office[node].run(
+        f"""set -e; sed -i s/{old}.0.0/{new}.0.0/ {_BOARD}/package.json
+        mv {_SITE}/meter-{old}.dist-info {_SITE}/meter-{new}.dist-info
+        sed -i s/-{old}/-{new}/ {_SITE}/meter-{new}.dist-info/RECORD
+        cp -aT /opt/shop-{old}.0 /opt/shop-{new}.0; ln -sfn shop-{new}.0 /opt/shop
+        sed -i 's/^FORMAT = .*/FORMAT = {new}/' {_PROGRAMS}"""
+    )
+
+
+def _wait_served(office: Office, node: str, code: int, data: int) -> None:
+    for port in (8001, 8002, 8003):
+        assert office.wait_success(node, f"curl -fsm 5 {VIP}:{port}").strip() == f"code={code} data={data}"
+
+
+def _upgrade_active(office: Office, node: str, old: int, new: int) -> None:
+    _install_release(office, node, old, new)
+    office[node].run("systemctl restart board meter shop")
+    _wait_served(office, node, new, new)
+    office.wait_success(node, "hasys status | grep 'not redundant'")
+
+
+def _wait_refused(office: Office, node: str) -> None:
+    client = " || ".join(f"curl -fsm 1 {VIP}:{port}" for port in (8001, 8002, 8003))
+    refusal = "hasys status 2>&1 | tr -s ' \\n' ' ' | grep 'hasys data downgrade app'"
+    output = office.wait_success(node, f"{client} || {refusal}")
+    print(output)
+    assert "code=" not in output, "the old program serves the migrated data"
+    office[node].run(f"! ({client})")
+
+
+def test_failover_never_runs_the_old_program_on_migrated_data(images: Images) -> None:
+    with open_office(images, Software(["curl"], _MIGRATING)) as office:
+        office.sh("n1", f"hasys protect board meter shop --group app --address {VIP} --yes --proof none")
+        office.wait_redundant("app")
+
+        # An edit that is no upgrade does not keep the Standby from taking over.
+        office["n1"].run(f"echo '# A tweak' | tee -a {_PROGRAMS} {_BOARD}/run.log; systemctl restart board meter shop")
+        office.wait_success("n1", "hasys status | grep 'not redundant'")
+        office["n1"].power_off()
+        _wait_served(office, "n2", 1, 1)
+        office["n1"].power_on()
+        office.wait_success("n2", "hasys doctor diff app --fix --yes")
+        office.wait_redundant("app")
+
+        # The service returns when the administrator installs the release.
+        _upgrade_active(office, "n2", 1, 2)
+        office.sh("n2", "hasys doctor diff app", check=False)
+        office["n2"].power_off()
+        _wait_refused(office, "n1")
+        _install_release(office, "n1", 1, 2)
+        _wait_served(office, "n1", 2, 2)
+
+        # The last server is upgraded without a majority, and the repair makes the other one fit to take over.
+        _install_release(office, "n1", 2, 3)
+        office["n1"].run("systemctl restart board meter shop")
+        _wait_served(office, "n1", 3, 3)
+        office["n2"].power_on()
+        office.wait_success("n1", "hasys doctor diff app | grep version:shop.service")
+        office.wait_success("n1", "hasys doctor diff app --fix --yes")
+        office.wait_redundant("app")
+
+        # The Standby is upgraded first, and the former Active is then too old until an operator overrides that.
+        _install_release(office, "n2", 3, 4)
+        office.sh("n1", "hasys switchover app --to n2 --yes --timeout 5m")
+        _wait_served(office, "n2", 4, 4)
+        office.wait_success("n2", "hasys status -o json | grep '\"onlyDifferences\": true'")
+        office["n2"].power_off()
+        _wait_refused(office, "n1")
+        office.sh("n1", "hasys data downgrade app --yes")
+        _wait_served(office, "n1", 3, 4)
+
+
+def test_restore_and_acceptance_let_the_old_program_run(images: Images, tmp_path: Path) -> None:
+    with open_disaster(images, Software(["curl restic"], _MIGRATING), tmp_path, is_second_bare=True) as disaster:
+        office = disaster.office
+        office.sh("n1", f"hasys protect board meter shop --group app --address {VIP} --yes --proof none")
+        office.wait_redundant("app")
+        office.sh("n1", f"hasys data backup app {ACCESS} --yes")
+        _upgrade_active(office, "n1", 1, 2)
+
+        office.sh("n1", "hasys data restore app --latest --yes")
+        _wait_served(office, "n1", 1, 1)
+        office.wait_success("n1", "hasys doctor diff app --fix --yes")
+        office.wait_redundant("app")
+
+        office["n1"].run(f"rm -rf {_SITE}/meter-2.dist-info")
+        _upgrade_active(office, "n1", 1, 3)
+        office.sh("n1", "hasys doctor diff app --accept-all")
+        office.wait_redundant("app")
+        office["n1"].power_off()
+        _wait_served(office, "n2", 1, 3)

@@ -1,0 +1,302 @@
+"""Test that a node starts a group only with unpackaged programs that suit its data."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import anyio
+import pytest
+from anyio import to_thread
+
+from hasys.api.schema import kinds
+from hasys.api.server.difference_updates import set_acceptances
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.upgrades import program_gate, programs, requests
+from hasys.reconciler.upgrades.program_gate import ProgramGate
+from hasys.reconciler.upgrades.programs import DataRelease
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
+from hasys.resources.kind_registration import PreprovisionedDriver
+from hasys.resources.systemd_unit.upgrades import packages, record
+from hasys.resources.systemd_unit.upgrades.scope import Scope
+from hasys.resources.systemd_unit.upgrades.tracker import Tracker
+from hasys.resources.systemd_unit.upgrades.versions import Installed
+from hasys.v1 import objects_pb2 as pb
+
+pytestmark = pytest.mark.anyio
+
+UNIT = "app.service"
+
+
+class Data:
+    """The replicated directory, of which only the attribute with the record exists."""
+
+    def __init__(self) -> None:
+        self.attribute, self.restore, self.is_readable = b"", "", True
+        self.group = pb.Group(metadata=pb.Metadata(name="app"))
+        self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
+        self.group.status.phase = "Running"
+
+    def read(self, _: str) -> str:
+        if not self.is_readable:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return self.attribute.decode()
+
+    def differ(self, **versions: str) -> None:
+        facts = {node: pb.Fact(attributes={"version": version}) for node, version in versions.items()}
+        self.group.status.comparison.differences.add(key=f"version:{UNIT}", required=True, nodes=facts)
+
+
+class Server:
+    def __init__(self, root: Path, name: str, data: Data) -> None:
+        self.root, self.name, self.data, self.cache, self.events = root / name, name, data, ObjectCache(), list[str]()
+        self.config: Any = SimpleNamespace(name=name, run_dir=self.root / "run", data_dir=self.root / "data")
+        self.records = RuntimeRecords(self.config.run_dir / "resources")
+        self.write(f"etc/systemd/system/{UNIT}", "[Service]\nExecStart=/opt/app/run")
+        self.config.run_dir.mkdir()
+        self.install("1.0")
+        self.restart_agent()
+
+    def restart_agent(self) -> None:
+        self.gate = ProgramGate(self.config, self.cache, lambda reason, *_: self.events.append(reason), str(self.root))
+
+    def write(self, path: str, text: str) -> None:
+        (file := self.root / path).parent.mkdir(parents=True, exist_ok=True)
+        file.with_name("new").write_text(text)
+        file.with_name("new").chmod(0o755)
+        file.with_name("new").replace(file)
+
+    def install(self, release: str) -> None:
+        """A release that is a word stands for a compiled program."""
+        self.write("opt/app/VERSION", release)
+        self.write("opt/app/run", "#!/bin/sh" if release[0].isdigit() else f"\x7fELF{release}")
+
+    def assign(self) -> PreprovisionedDriver:
+        assignment = self.data.group.status.assignment
+        assignment.previous_node, assignment.node, assignment.epoch = assignment.node, self.name, assignment.epoch + 1
+        unit = pb.SystemdUnit(metadata=pb.Metadata(name="web", group="app"), spec=pb.SystemdUnitSpec(unit=UNIT))
+        directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data", group="app"))
+        directory.spec.path = str(self.root.parent)
+        objects = self.data.group, unit, directory
+        self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in objects], synced=True))
+        instance = ResourceInstance(self.name, "app", "web", assignment.epoch)
+        return PreprovisionedDriver(DriverContext(instance, anyio.sleep_forever, lambda: None, lambda *_: None))
+
+    async def may_start(self) -> bool:
+        self.driver = self.assign()
+        try:
+            await self.gate.admit(self.driver)
+        except PermanentError:
+            return False
+        return True
+
+    @asynccontextmanager
+    async def running(self, *, is_discovered: bool = True) -> AsyncIterator[None]:
+        """The end is a power loss."""
+        assert await self.may_start()
+        self.records.write("app", "web", {})
+        if is_discovered:
+            self.gate.note_programs("app", [UNIT])
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self.gate.run)
+            await until(lambda: bool(self.read_record()))
+            yield
+            tasks.cancel_scope.cancel()
+
+    async def upgrade(self, release: str) -> None:
+        before = self.read_record()
+        self.install(release)
+        await until(lambda: self.read_record() != before)
+
+    def read_record(self) -> Mapping[str, DataRelease]:
+        return programs.decode(record.read(self.scope))
+
+    @property
+    def scope(self) -> Scope:
+        scope = self.gate.find_scope("app")
+        assert scope
+        return scope
+
+    def override(self) -> None:
+        """Do what ``hasys data downgrade`` does."""
+        requests.refusal_file(self.config, "app").rename(requests.permission_file(self.config, "app"))
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    with anyio.fail_after(60):
+        while not condition():  # noqa: ASYNC110  # A thread makes the change.
+            await anyio.sleep(0.01)
+
+
+@pytest.fixture
+def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Server, Server]:
+    data = Data()
+    monkeypatch.setattr(record, "_read_attribute", data.read)
+    monkeypatch.setattr(os, "setxattr", lambda _path, _name, value: setattr(data, "attribute", value))
+    monkeypatch.setattr(os.path, "ismount", lambda _: True)
+    monkeypatch.setattr(programs, "read_stamp", lambda _: data)
+    monkeypatch.setattr(packages, "read_installed", lambda _: {})
+    for name in ("POLL_SECONDS", "IDLE_SECONDS", "REPAIR_POLL_SECONDS"):
+        monkeypatch.setattr(program_gate, name, 0.01)
+    return Server(tmp_path, "n1", data), Server(tmp_path, "n2", data)
+
+
+@pytest.mark.parametrize(("old", "new"), [("1.0", "1.1"), ("first", "second"), ("1.0", "compiled")])
+async def test_standby_refuses_until_it_has_the_upgrade(pair: tuple[Server, Server], old: str, new: str) -> None:
+    n1, n2 = pair
+    n1.install(old)
+    n2.install(old)
+    async with n1.running():
+        await n1.upgrade(new)
+    assert not await n2.may_start()
+    n2.install(new)
+    assert await n2.gate.wait_for_repair(n2.driver)
+    assert await n2.may_start()
+
+
+@pytest.mark.parametrize(("old", "new"), [("1.0", "2.0"), ("first", "second")])
+async def test_newer_standby_is_recorded_before_it_starts(pair: tuple[Server, Server], old: str, new: str) -> None:
+    n1, n2 = pair
+    n1.install(old)
+    async with n1.running():
+        n2.install(new)
+    assert await n2.may_start()
+    assert not await n1.may_start()
+
+
+@pytest.mark.parametrize(("old", "new"), [("1.0", "2.0"), ("first", "second")])
+async def test_rollback_on_the_active_admits_both(pair: tuple[Server, Server], old: str, new: str) -> None:
+    n1, n2 = pair
+    n1.install(old)
+    n2.install(new)
+    async with n1.running():
+        await n1.upgrade(new)
+        await n1.upgrade(old)
+    assert await n1.may_start()
+    assert await n2.may_start()
+
+
+async def test_replaced_server_with_an_older_version_refuses_until_an_override(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    n2.install("0.9")
+    async with n1.running():
+        pass
+    assert not await n2.may_start()
+    n2.override()
+    assert await n2.gate.wait_for_repair(n2.driver)
+    assert await n2.may_start()
+    assert (n2.read_record()[UNIT].version, n2.events) == ("0.9", ["PackagesUpdated"])
+    assert await n1.may_start()
+    assert not await n2.may_start()  # The override was for one start.
+
+
+async def test_last_server_records_an_upgrade_without_the_comparison(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        pass
+    n1.restart_agent()
+    async with n1.running(is_discovered=False):
+        await n1.upgrade("2.0")
+    assert not await n2.may_start()
+
+
+async def test_acceptance_admits_one_pair_of_versions_and_keeps_the_record(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    n1.install("2.0")
+    n1.data.differ(n1="2.0", n2="1.0")
+    set_acceptances(n1.data.group, [f"version:{UNIT}"], pb.DifferenceAcceptance())
+    async with n1.running():
+        pass
+    assert await n2.may_start()
+    assert (n2.read_record()[UNIT].version, n2.events) == ("2.0", ["PackageUpdateFailed"])
+    async with n1.running():
+        await n1.upgrade("3.0")
+    assert not await n2.may_start()
+
+
+async def test_restore_admits_only_the_program_that_it_has_taken_back(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        await n1.upgrade("2.0")
+    n1.install("1.0")
+    assert not await n1.may_start()
+    n1.data.restore = "r1"
+    assert not await n2.may_start()  # The backup may be of the migrated data.
+    assert await n1.may_start()
+    assert await n2.may_start()
+
+
+async def test_upgrade_that_is_repeated_after_a_restore_counts_again(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        await n1.upgrade("2.0")
+    n1.data.restore = "r1"
+    for server in pair:
+        server.install("mixed")
+    async with n1.running():
+        await n1.upgrade("2.0")
+    assert not await n2.may_start()
+
+
+async def test_comparison_stands_in_for_an_unreadable_record(
+    pair: tuple[Server, Server], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    n1, n2 = pair
+    monkeypatch.setattr("hasys.reconciler.upgrades.gate.RECORD_WAIT_SECONDS", 0.0)
+    monkeypatch.setattr("hasys.reconciler.upgrades.gate.STARTED_RECORD_WAIT_SECONDS", 0.0)
+    n1.install("2.0")
+    n1.data.differ(n1="2.0", n2="1.0")
+    n1.data.is_readable = False
+    assert await n1.may_start()
+    assert not await n2.may_start()
+    n2.override()
+    assert await n2.may_start()
+
+
+async def test_drill_on_an_older_standby_is_inconclusive(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    n1.data.differ(n1="2.0", n2="1.0")
+    n1.assign()
+    n2.cache.apply(WatchBatch([(kinds.wrap(n1.data.group), False)], synced=True))
+    assert UNIT in await n2.gate.explain_postponed("app")
+
+
+async def test_record_of_packages_neither_loses_the_programs_nor_counts_them(
+    pair: tuple[Server, Server], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The tracker of the packages is all that an older hasys has."""
+    n1, n2 = pair
+    async with n1.running():
+        await n1.upgrade("2.0")
+    gap = await n1.gate.measure(scope := n1.scope)
+    assert gap
+    assert not gap.is_recorded
+    monkeypatch.setattr(packages, "digest_scripts", lambda *_: "")
+    monkeypatch.setattr(packages, "find_script", lambda *_: "script")
+    observe = partial(Tracker(n1.config.data_dir, scope).observe, {"db": Installed("1", "1")}, has_data=True)
+    await to_thread.run_sync(observe)
+    assert "db" in record.read(scope).packages
+    assert not await n2.may_start()
+
+
+def test_many_upgrades_do_not_displace_the_release_of_the_standby() -> None:
+    release = DataRelease("build-old")
+    for number in range(50):
+        release = release.move_to(f"build-{number}", in_use=["build-old"])
+    assert release.forbids("build-old")
+
+
+def test_file_that_is_being_written_does_not_displace_the_last_release() -> None:
+    release = DataRelease("build-old").move_to("build-0")
+    for size in range(1, 50):
+        release = release.move_to(f"build-{size}", was_brief=True)
+    assert release.forbids("build-old")
+    assert len(release.former) == programs.MAX_FORMER
