@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
@@ -70,16 +72,25 @@ class Reply:
 
 def read_record(directory: str, name: str, kind: type[_Record]) -> _Record | None:
     """Return a record, or None if it is missing or damaged."""
+    return _read(Path(directory, f"{name}.json"), dataclass_json.parser(kind))
+
+
+def _read(file: Path, parse: Callable[[bytes], _Record]) -> _Record | None:
     try:
-        return records.read(Path(directory, f"{name}.json"), dataclass_json.parser(kind), records.IfRemoved.ACCEPT)
+        return records.read(file, parse, records.IfRemoved.ACCEPT)
     except (OSError, records.Damaged):
         return None
+
+
+def _parse_copy(content: bytes) -> Copy | None:
+    """Return None for the group's other records. An error would report them as damaged."""
+    return dataclass_json.parser(Copy)(content) if "trees" in json.loads(content) else None
 
 
 def list_kept(directory: str, quarantine: Quarantine) -> tuple[str, ...]:
     """Return the names of the copies that are in the quarantine with all of their directories."""
     locations = {str(entry.location) for entry in quarantine.entries()}
-    copies = {file.stem: read_record(directory, file.stem, Copy) for file in Path(directory).glob("*.json")}
+    copies = {file.stem: _read(file, _parse_copy) for file in Path(directory).glob("*.json")}
     return tuple(
         name for name, copy in copies.items() if copy and all(tree.location in locations for tree in copy.trees)
     )
