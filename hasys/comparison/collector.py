@@ -192,6 +192,7 @@ class Collector:
             self._records.get(request.state.uid).keys = request.keys
         discovery.add_usage(findings.usage)
         discovery.add_references(findings.references)
+        discovery.add_built_in_files(findings.usage, is_running=bool(pids))
         coverage = self._coverages[request.state.uid] if request.state else None
         if coverage is not None:
             discovery.note_named_places(findings.references)

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from hasys.comparison import system_settings, user_lookup
+from hasys.comparison.built_in_files import BuiltInFiles
 from hasys.comparison.config_text import significant_lines
 from hasys.comparison.examination import LIMIT_SETTING, Examiner, References
 from hasys.comparison.libraries import find_libraries
@@ -98,6 +99,7 @@ class Discovery:
         self._requirements, self._software = requirements, SoftwareSearch(self._machine, self._packages)
         self._visited: set[tuple[str, str]] = set()
         self._created_at_start: list[str] = []
+        self._sasl_lines: set[str] = set()
         self._shared_keys = {
             f"file:{path}" for pattern in requirements.shared_configuration for path in self._machine.expand(pattern)
         }
@@ -188,6 +190,17 @@ class Discovery:
             self._add(f"host:{name}")
         for name in references.users:
             self._add_user(name)
+        self._sasl_lines.update(references.sasl_lines)
+
+    def add_built_in_files(self, usage: ProcessUsage, *, is_running: bool) -> None:
+        """Add the files that only the programs name. The programs and their configuration must have been added."""
+        services = [name for purpose, name in self._visited if purpose == "package"]
+        search = BuiltInFiles(self._machine, self._packages, self.keys, services)
+        settings = "\n".join((*sorted(self._sasl_lines), *(" ".join(command.argv) for command in usage.commands)))
+        keys = {f"file:{path}": True for path in search.find_private_files()}
+        for key, is_required in (keys | search.find_sasl_keys(settings, is_running=is_running)).items():
+            if not key.startswith("file:") or self.is_comparable(key.removeprefix("file:")):
+                self._add(key, is_required=is_required)
 
     def note_named_places(self, references: References) -> None:
         """Note the directories and the local endpoints that a configuration names."""

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import field
 from pathlib import Path
 
-from hasys.comparison import containers, processes, system_settings, user_lookup
+from hasys.comparison import containers, processes, sasl, system_settings, user_lookup
 from hasys.comparison.config_text import Digester, find_paths, parse_settings, significant_lines
 from hasys.comparison.later_accounts import read_password_hashes
 from hasys.comparison.libraries import find_libraries
@@ -76,6 +76,8 @@ class References:
     users: tuple[str, ...] = ()
     endpoint_lines: tuple[str, ...] = ()
     """The lines that could name a local port or a Unix socket."""
+    sasl_lines: tuple[str, ...] = ()
+    """The lines that could say how a server uses SASL."""
 
     @staticmethod
     def of(lines: list[str]) -> References:
@@ -83,7 +85,8 @@ class References:
         users = (value.strip("'\"").partition(" ")[0] for name in ("user", "User") for value in settings.get(name, ()))
         words = frozenset(list(dict.fromkeys(_HOST_NAME.findall(text)))[:_MAX_WORDS])
         endpoints = tuple(line for line in lines if _ENDPOINT.search(line))
-        return References(tuple(find_paths(text)), tuple(set(_LOCALE.findall(text))), words, tuple(users), endpoints)
+        paths, locales = tuple(find_paths(text)), tuple(set(_LOCALE.findall(text)))
+        return References(paths, locales, words, tuple(users), endpoints, tuple(filter(sasl.SETTING.search, lines)))
 
 
 @value_class
@@ -123,6 +126,7 @@ class Examiner:
             "group": lambda name: _fact(value=None if machine.group_id(name) is None else "exists"),
             "gid": lambda name: _fact(value=machine.group_id(name)),
             "lookup": lambda _: _fact(value=LOOKUP_SEPARATOR.join(user_lookup.describe(machine))),
+            "realm": lambda name: _fact(value="own" if sasl.is_host_name(name.partition("/")[2]) else "foreign"),
             "sysctl": lambda name: _fact(value=system_settings.read_sysctl(machine, name)),
             "system": self._examine_system,
             "locale": lambda name: _fact(value="installed" if name in system_settings.list_locales(machine) else None),

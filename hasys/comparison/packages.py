@@ -24,6 +24,7 @@ _FIELD = re.compile(
     re.MULTILINE,
 )
 _PACKAGE_NAME = re.compile(r"\s*([^\s(:]+)")
+_PROGRAM_PATH = re.compile(r".*/s?bin/[^/]+|/usr/(libexec/([^/]+/)?|lib(64)?/[^/]+/)[^/.]+")
 _COMPLETE_STATES = ("installed", "triggers-pending", "triggers-awaited")
 _ALGORITHMS = {32: "md5", 40: "sha1", 64: "sha256", 128: "sha512"}
 """The hash algorithms of package databases, by the length of their digests."""
@@ -56,6 +57,8 @@ class PackageDatabase(ABC):
         """Returns the name of the package that contains a file, or ""."""
         self.files_of = cache(self._list_relevant_files)
         """Returns the paths of a package that lie in /etc or are shared objects."""
+        self.programs_of = cache(self._list_programs)
+        """Returns the paths of a package that lie in a directory for programs."""
         self._digest_of = cache(self._find_digest)
 
     @abstractmethod
@@ -73,6 +76,9 @@ class PackageDatabase(ABC):
 
     def _list_relevant_files(self, package: str) -> tuple[str, ...]:
         return tuple(path for path in self._list_files(package) if path.startswith("/etc/") or path.endswith(".so"))
+
+    def _list_programs(self, package: str) -> tuple[str, ...]:
+        return tuple(filter(_PROGRAM_PATH.fullmatch, self._list_files(package)))
 
     def matches_package(self, path: str) -> bool | None:
         """Return whether a file has the content that its package installed, or None if no package says."""

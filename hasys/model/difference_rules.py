@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import field
 from datetime import UTC, datetime, timedelta
 
-from hasys.model import coverage_advice
+from hasys.model import coverage_advice, sasl_realm
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.package_versions import compare_versions, is_older_release
 from hasys.model.value_class import value_class
@@ -22,7 +22,7 @@ PRIVATE_PREFIX = "#"
 """Marks the value of a setting as a digest."""
 UNLIMITED, DEFAULT = "infinity", "default"
 NO_PASSWORD = "none"  # noqa: S105  # It stands for the lack of one.
-COVERAGE_PREFIXES = ("data:", "service:", "layer:", "compose:", "unprotected-job:")
+COVERAGE_PREFIXES = ("data:", "service:", "layer:", "compose:", "unprotected-job:", sasl_realm.REALM_KEY)
 """The keys of what an application has outside its group. The remedy changes the group, not a node."""
 SOFTWARE_KEY = "software:"
 """The prefix of the keys for programs that no package provides."""
@@ -120,6 +120,8 @@ def assess(key: str, active: NodeFact, standby: NodeFact, group: str = "GROUP") 
         owner = active if active.attributes else standby
         is_breaking = bool(owner["group_has_jobs"]) or not standby.attributes
         return Assessment(coverage_advice.describe_outside_job(group, name, owner.node), is_breaking)
+    if kind == "realm":
+        return Assessment(sasl_realm.describe_host_realm(key), is_breaking=active["value"] == "own")
     if kind == "job":
         return _assess_job(group, active, standby)
     if not standby.attributes:

@@ -86,6 +86,11 @@ class Year:
     def protect(self) -> None:
         self.records.address = VIP
         command = f"hasys protect {self.service.name} --group {GROUP} --address {VIP}"
+        if advice := self.service.advice:
+            refusal = self.office.sh("n1", command, check=False)
+            assert refusal.status == 1, "the command has not refused"
+            assert advice.text in " ".join(refusal.output.split()), f"no advice to {advice.text}"
+            self.office.sh("n1", advice.command)
         result = self.office.sh("n1", command, "y", check=False)
         self._plan = re.split(r"(?i)\[y/n\]", result.output)[0]  # The year may go on although the command fails.
         assert result.status == 0, f"n1# {command}"

@@ -21,6 +21,16 @@ store {RUN}$SRANDOM
 
 
 @dataclass(frozen=True)
+class Advice:
+    """A change that ``hasys protect`` must demand before it accepts the application."""
+
+    text: str
+    """A part of the refusal."""
+    command: str
+    """The command that does what the refusal says."""
+
+
+@dataclass(frozen=True)
 class Service:
     """An application with the settings that an administrator needs in order to use it from another machine."""
 
@@ -39,6 +49,7 @@ class Service:
     """The part of the setup that cannot be cached in a layer."""
     saves_late: bool = False
     """Whether the application is designed to acknowledge data that it has only in memory."""
+    advice: Advice | None = None
 
     @property
     def server_software(self) -> Software:

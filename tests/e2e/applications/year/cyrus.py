@@ -2,7 +2,7 @@
 
 from tests.e2e.applications.browser import PASSWORD
 from tests.e2e.applications.images import Software
-from tests.e2e.applications.year.base import Service
+from tests.e2e.applications.year.base import Advice, Service
 from tests.e2e.applications.year.releases import debian_release
 
 _SETUP = f"""
@@ -22,4 +22,5 @@ CYRUS = Service(
     _CLIENT,
     Software(["curl"]),
     debian_release("cyrus-common", siblings=["cyrus-imapd"], needs="curl", uses_patch=True),
+    advice=Advice("add 'servername: n1' to imapd.conf", "echo 'servername: n1' >>/etc/imapd.conf"),
 )

@@ -7,12 +7,17 @@ import re
 import socket
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import pairwise
 
+from hasys.comparison import sasl
+from hasys.comparison.collector import Collector, GroupRequest
+from hasys.comparison.machine import Machine
+from hasys.comparison.requirements import Requirements
 from hasys.features.protect.steps.services.processes import ProcessFacts
 from hasys.linux import namespaces
 from hasys.model.coded_messages import concat, msg
+from hasys.model.sasl_realm import REALM_KEY, describe_host_realm
 from hasys.model.service_protection import Findings
 from hasys.util import commands
 
@@ -61,6 +66,20 @@ def judge_samba(unit: str, settings: Mapping[str, str], host: str) -> Findings:
         unit=unit,
     )
     return Findings(warnings=(concat(problem, "; ", fix),))
+
+
+def check_sasl_realm(machine: Machine, units: Iterable[str], settings: Iterable[str] = ()) -> list[str]:
+    """Return an obstacle for each server that finds its SASL users by the host name.
+
+    The comparison decides, so that it does not object later to a group that was accepted here.
+    """
+    machine.begin_pass(())
+    if not sasl.has_users(machine, "\n".join(settings)):
+        return []
+    request = GroupRequest(Requirements(units=tuple(units)))
+    with closing(Collector(machine, ())) as collector:
+        keys = collector.collect({"": request}, b"")[""].discovered
+    return [describe_host_realm(key) for key in keys if key.startswith(REALM_KEY)]
 
 
 def check_named_data(unit: str, paths: Iterable[str], settings: Iterable[str], host: str) -> Iterator[str]:

@@ -15,6 +15,7 @@ from itertools import islice
 from pathlib import Path
 
 from hasys.api.schema.string_formats import check_directory
+from hasys.comparison.machine import Machine
 from hasys.directories.storage.standby_read_only_mount import file_system_type, is_write_protected
 from hasys.features.protect.steps.services import host_name, obstacles, processes, skipped_units
 from hasys.features.protect.steps.services.application_paths import HOMES, join_neighbors, select_for_application
@@ -246,10 +247,11 @@ def inspect_units(
     warnings += () if is_application else undecided
     identities = sum(map(host_name.check_samba, (part.unit for part in parts), (s.facts for s in services)), Findings())
     data = (path for path in contents if is_within(path, selection.data_directories))
-    lines = (line for service in services for _, line in service.selection.settings)
+    lines = [line for service in services for _, line in service.selection.settings]
     warnings += (*identities.warnings, *host_name.check_named_data(unit, data, lines, socket.gethostname()))
     problems = (
         *identities.obstacles,
+        *host_name.check_sasl_realm(Machine(), (part.unit for part in parts), lines),
         *(undecided if is_application else ()),
         *(
             line
