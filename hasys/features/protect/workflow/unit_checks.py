@@ -12,7 +12,7 @@ _IS_LISTENING = 'test -S "$0" && grep -qF "/${0##*/}" /proc/net/unix'
 _REQUESTS = {
     "postgresql": r"\0\0\0\10\4\322\26\60",  # GSSENCRequest, which it answers without a login or a log entry
     "redis": r"PING\r\n",
-    "memcached": r"version\r\n",
+    "memcached": r"version\r\n" * 3,  # With SASL, it reacts only to the 24 bytes of a binary header.
     "mongodb": r"GET / HTTP/1.0\r\n\r\n",  # It explains that this is not its HTTP port.
 }
 """For each kind of database, a request in the notation of printf. The kernel accepts connections for a frozen one.
