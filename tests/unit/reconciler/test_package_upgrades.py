@@ -363,6 +363,18 @@ def test_package_of_a_hand_written_units_program_belongs_to_its_group(
     assert packages.find_packages(Scope(pb.Group(), {"own": "own.service"}, ("/srv",), ()), installed, ()) == expected
 
 
+@pytest.mark.parametrize(("name", "source"), [("systemd-container", "systemd"), ("bsdutils", "util-linux")])
+def test_tool_of_the_system_in_a_hand_written_unit_stays_outside_its_group(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, source: str
+) -> None:
+    (tmp_path / "own.service").write_text("[Service]\nExecStart=/usr/bin/tool /opt/app/run\n")
+    monkeypatch.setattr(systemd, "UNIT_DIR", tmp_path)
+    monkeypatch.setattr(packages, "_find_owners", lambda paths: {name} if "/usr/bin/tool" in paths else set())
+    monkeypatch.setattr(packages, "DBCONFIG_SETTINGS", tmp_path)
+    installed = {name: Installed("1", "1", source=source)}
+    assert not packages.find_packages(Scope(pb.Group(), {"own": "own.service"}, ("/srv",), ()), installed, ())
+
+
 def test_hold_or_pin_does_not_end_an_accepted_difference() -> None:
     before, after = ({"version": "1.0-1"} | extra for extra in ({}, {"hold": "yes", "pins": "version 1.* 1001"}))
     assert fact_fingerprint(pb.Fact(attributes=before)) == fact_fingerprint(pb.Fact(attributes=after))

@@ -48,9 +48,9 @@ _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 _PROGRAM = re.compile(r"(?m)^ExecStart ?= ?[-@:+!]{0,4}(/usr/(?!local/)\S+|/s?bin/\S+|[\w.-]{1,255}(?!\S))")
 _RUNTIME = re.compile(
     r"(python|pypy|perl|ruby|lua|tcl|nodejs|npm|java|openjdk|temurin|dotnet|mono|erlang|gunicorn|uwsgi|bash|dash|zsh"
-    r"|busybox|coreutils|util-linux|dpkg|sudo|screen|tmux|docker|containerd|podman)([-.\d].*)?"
+    r"|busybox|coreutils|util-linux|systemd|dpkg|sudo|screen|tmux|docker|containerd|podman)([-.\d].*)?"
 )
-"""The packages whose program a unit starts only to run another one."""
+"""The packages and sources whose program a unit starts only to run another one."""
 
 
 def uses_dpkg() -> bool:
@@ -108,7 +108,8 @@ def find_packages(scope: Scope, installed: Mapping[str, Installed], known: Colle
         paths.append(f"/etc/init.d/{unit.removesuffix('.service')}")
     owners = _find_owners(paths)
     if programs:
-        owners |= {name for name in _find_owners(programs) if not _RUNTIME.fullmatch(name)}
+        found = _find_owners(programs) & installed.keys()
+        owners |= {name for name in found if not any(map(_RUNTIME.fullmatch, (name, installed[name].source)))}
     sources = {installed[name].source for name in owners if name in installed and not _NO_SERVICE.fullmatch(name)}
     found = {name for name, package in installed.items() if package.source in sources}
     found = {name for name in found if not _NO_SERVICE.fullmatch(name)}
