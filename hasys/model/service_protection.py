@@ -140,7 +140,7 @@ class UnitProfile:
     sockets: tuple[str, ...] = ()
     unsupervised_program: str = ""
     boot_units: tuple[str, ...] = ()
-    """Those of the unit, its socket units and its wrapper units that are enabled."""
+    """Those of the unit, its socket units and its wrapper units that are enabled, other than by a generator."""
     runs_in: tuple[str, ...] = ()
     """The cgroups of its containers."""
     restart: str = "always"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Collection
 from pathlib import Path
 
 from hasys.model.unit_status import UnitStatus
@@ -19,9 +20,19 @@ _POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+)-(.+)\.service")
 _POSTFIX_UNIT = "postfix@-.service"
 
 
+def _can_leave_wrapper(unit: str) -> bool:
+    """Return whether :func:`disable_generated_start` knows the generator of a unit."""
+    return bool(find_postgresql_config(unit)) or unit == _POSTFIX_UNIT
+
+
+def name_template_wrapper(unit: str) -> str:
+    """Return the wrapper to which a generator may add an instance once the node has its configuration, or ""."""
+    return f"{unit.partition('@')[0]}.service" if "@" in unit and not _can_leave_wrapper(unit) else ""
+
+
 def list_generated_wrappers(unit: str) -> list[str]:
     """Return the services to which a generator adds a unit, if only disabling them keeps it from starting at boot."""
-    if find_postgresql_config(unit) or unit == _POSTFIX_UNIT:
+    if _can_leave_wrapper(unit):
         return []
     return [link.parent.stem for link in systemd.list_generated_links(unit) if link.parent.stem.endswith(".service")]
 
@@ -41,13 +52,37 @@ def find_wrappers(status: UnitStatus) -> list[UnitStatus]:
 
 
 def find_boot_units(status: UnitStatus) -> tuple[str, ...]:
-    """Return those of a service, its socket units and its wrappers that are enabled."""
+    """Return those of a service, its socket units and its wrappers that are enabled.
+
+    An instance that only a generator enables is left out. Its template's wrapper alone therefore means that the wrapper
+    starts it.
+    """
+    unit, wrappers = status["Id"], [wrapper["Id"] for wrapper in find_wrappers(status)]
+    state = _read_boot_state(unit)
+    is_enabled = state == "enabled" or (state == "enabled-runtime" and not list_generated_wrappers(unit))
+    if not is_enabled and name_template_wrapper(unit) not in list_starters(status):
+        wrappers = [name for name in wrappers if name != name_template_wrapper(unit)]
     sockets = (name for name in status.get_list("TriggeredBy") if name.endswith(".socket"))
-    names = (status["Id"], *sockets, *(wrapper["Id"] for wrapper in find_wrappers(status)))
+    others = (name for name in (*sockets, *wrappers) if _read_boot_state(name).startswith("enabled"))
+    return (*[unit] * is_enabled, *others)
+
+
+def list_starters(status: UnitStatus) -> set[str]:
+    return {*status.get_list("WantedBy"), *status.get_list("RequiredBy")}
+
+
+def list_stranded_instances(wrapper: str, protected: Collection[str]) -> list[str]:
+    """Return the other instances that start at boot only as long as a generator's wrapper is enabled."""
+    if _read_boot_state(wrapper) != "enabled":
+        return []
+    others = {name for key in ("Wants", "Requires") for name in show_unit(wrapper).get_list(key)} - set(protected)
+    generated = (name for name in sorted(others) if systemd.list_generated_links(name) and "@" in name)
+    return [name for name in generated if _read_boot_state(name) != "enabled"]
+
+
+def _read_boot_state(unit: str) -> str:
     # Unlike the property UnitFileState, is-enabled also knows the links of an init script.
-    return tuple(
-        name for name in names if systemd.control("is-enabled", "--", name, check=False).stdout.startswith("enabled")
-    )
+    return systemd.control("is-enabled", "--", unit, check=False).stdout.partition("\n")[0]
 
 
 def find_postgresql_config(unit: str) -> Path | None:

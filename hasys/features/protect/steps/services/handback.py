@@ -14,6 +14,7 @@ from hasys.features.protect.steps.services.boot_units import (
     POSTGRESQL_CONFIG_DIR,
     find_postgresql_config,
     list_parents,
+    name_template_wrapper,
     restore_generated_start,
 )
 from hasys.features.protect.steps.services.generated import handover
@@ -117,7 +118,8 @@ def _list_boot_units(unit: str, request: Handback) -> list[str]:
     if not (recorded := request.boot_units.get(unit)):
         return []
     status = show_unit(unit)
-    return [name for name in recorded if name in (unit, *list_parents(status), *status.get_list("TriggeredBy"))]
+    related = (unit, name_template_wrapper(unit), *list_parents(status), *status.get_list("TriggeredBy"))
+    return [name for name in recorded if name in related]
 
 
 def _start(unit: str) -> None:

@@ -6,6 +6,7 @@ import grp
 import os
 import pwd
 import re
+import shlex
 import socket
 import stat
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -19,7 +20,12 @@ from hasys.comparison.machine import Machine
 from hasys.directories.storage.standby_read_only_mount import file_system_type, is_write_protected
 from hasys.features.protect.steps.services import host_name, obstacles, processes, skipped_units
 from hasys.features.protect.steps.services.application_paths import HOMES, join_neighbors, select_for_application
-from hasys.features.protect.steps.services.boot_units import find_boot_units, list_generated_wrappers, list_parents
+from hasys.features.protect.steps.services.boot_units import (
+    find_boot_units,
+    list_generated_wrappers,
+    list_parents,
+    list_stranded_instances,
+)
 from hasys.features.protect.steps.services.data_search import add_found_data
 from hasys.features.protect.steps.services.generated.offers import offer_of
 from hasys.features.protect.steps.services.hosted_applications import find_extensions
@@ -436,6 +442,16 @@ def _describe_side_effects(statuses: Sequence[UnitStatus], selection: PathSelect
             path=path,
         )
     own = {name for status in statuses for name in (status["Id"], *list_parents(status))}
+    for wrapper in sorted({name for status in statuses for name in list_generated_wrappers(status["Id"])}):
+        if stranded := list_stranded_instances(wrapper, own):
+            yield msg(
+                "protect.wrapper_disabled",
+                "{wrapper} will be disabled, so {names} will no longer start at boot; add them to the group, or run "
+                "'{command}'",
+                wrapper=wrapper,
+                names=", ".join(stranded),
+                command=f"systemctl enable {shlex.join(stranded)}",
+            )
     for status in statuses:
         related = (name for relation in ("RequiredBy", "BoundBy", "WantedBy") for name in status.get_list(relation))
         if dependents := sorted(

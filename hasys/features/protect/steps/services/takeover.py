@@ -6,7 +6,11 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from hasys.features.protect.steps.services.boot_units import disable_generated_start
+from hasys.features.protect.steps.services.boot_units import (
+    disable_generated_start,
+    list_starters,
+    name_template_wrapper,
+)
 from hasys.features.protect.steps.services.generated import handover
 from hasys.features.protect.steps.services.unit_jobs import run_job
 from hasys.model.service_protection import Takeover
@@ -40,8 +44,12 @@ def take_over(request: Takeover) -> None:
     systemctl("disable", "--", request.unit, *sockets)
     disable_generated_start(request.unit)
     systemctl("daemon-reload")
-    status = show_unit(request.unit)
-    starters = {*status.get_list("WantedBy"), *status.get_list("RequiredBy")}
+    starters = list_starters(show_unit(request.unit))
+    # A generator adds the instance to its wrapper only after this node has received the configuration.
+    wrapper = name_template_wrapper(request.unit)
+    is_generated = wrapper in request.boot_units and request.unit not in request.boot_units
+    if is_generated and show_unit(wrapper)["LoadState"] == "loaded":
+        starters.add(wrapper)
     if wrappers := sorted(starters.intersection(request.boot_units)):
         systemctl("disable", "--", *wrappers)
     run_job("stop", *sockets, request.unit)
