@@ -55,6 +55,8 @@ class _Stay:
     """The older releases that an operator has let run, until the record has them."""
     is_watched: bool = False
     has_failed: bool = False
+    is_behind: bool = False
+    """Whether the last observation has left a program that is older than the record."""
     recorded: Mapping[str, str] | None = None
     """The release of each program in the record, or None until that has been read."""
     found: Collection[str] | None = None
@@ -120,7 +122,10 @@ class ProgramGate(PackageGate):
             return
         async with stay.lock:
             known = await self._call(scope, stay.tracker.compare) if self._has_programs.get(group) else None
-            mismatch = known or await self._call(scope, stay.tracker.compare_with_peer) or Mismatch()
+            mismatch = known or Mismatch()
+            # Once the programs have suited the record, a newer one on the former Active says nothing about the data.
+            if known is None and (stay.recorded is None or stay.is_behind):
+                mismatch = await self._call(scope, stay.tracker.compare_with_peer) or mismatch
             refusal = Refusal(mismatch.installed, mismatch.needed)
             is_permitted = permitted == dataclass_json.encode(refusal)
             if mismatch.needed and not (is_permitted or requests.ask_permission(self._config, group, refusal)):
@@ -225,6 +230,7 @@ class ProgramGate(PackageGate):
                 self._report_once(stay, "PackageUpdateFailed", group, message)
             return False
         (stay.recorded, mismatch), stay.permitted = result, {}
+        stay.is_behind = bool(mismatch.needed)
         stay.changed_at |= {name: now for name, old in before.items() if stay.recorded.get(name) != old}
         if mismatch.needed:  # It has started before the record could be read.
             self._report_once(stay, "PackageUpdateFailed", group, self._describe_too_old(mismatch.needed))

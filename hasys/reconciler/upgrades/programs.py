@@ -41,7 +41,8 @@ class DataRelease:
     """The last restore of the data when this was recorded."""
 
     def forbids(self, version: str) -> bool:
-        return version in self.former or is_older_release(version, self.version)
+        """The names decide if they can. A rollback by way of a digest leaves a newer version among the former ones."""
+        return is_older_release(version, self.version) if are_ordered(version, self.version) else version in self.former
 
     def move_to(self, version: str, *, was_brief: bool = False, in_use: Collection[str] = ()) -> DataRelease:
         """Return the state once another release runs on the data. If that goes back, the abandoned one is newer.
@@ -85,6 +86,8 @@ class ProgramTracker:
         data = decode(record.read(scope))
         restore = _find_restore(scope)
         valid = {name: release for name, release in data.items() if not self._was_restored(name, release, restore)}
+        # The next observation follows a downgrade of the release that has run here.
+        valid = {name: release for name, release in valid.items() if self.installed.get(name) != release.version}
         return _compare(scope, valid, self._read_installed(scope, valid))
 
     def compare_with_peer(self, scope: Scope) -> Mismatch:

@@ -41,6 +41,7 @@ class Data:
 
     def __init__(self) -> None:
         self.attribute, self.restore, self.is_readable = b"", "", True
+        self.units = {"web": UNIT}
         self.group = pb.Group(metadata=pb.Metadata(name="app"))
         self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
         self.group.status.phase = "Running"
@@ -82,13 +83,19 @@ class Server:
     def assign(self) -> PreprovisionedDriver:
         assignment = self.data.group.status.assignment
         assignment.previous_node, assignment.node, assignment.epoch = assignment.node, self.name, assignment.epoch + 1
-        unit = pb.SystemdUnit(metadata=pb.Metadata(name="web", group="app"), spec=pb.SystemdUnitSpec(unit=UNIT))
-        directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data", group="app"))
-        directory.spec.path = str(self.root.parent)
-        objects = self.data.group, unit, directory
-        self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in objects], synced=True))
+        self.update()
         instance = ResourceInstance(self.name, "app", "web", assignment.epoch)
         return PreprovisionedDriver(DriverContext(instance, anyio.sleep_forever, lambda: None, lambda *_: None))
+
+    def update(self) -> None:
+        units = (
+            pb.SystemdUnit(metadata=pb.Metadata(name=name, group="app"), spec=pb.SystemdUnitSpec(unit=unit))
+            for name, unit in self.data.units.items()
+        )
+        directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data", group="app"))
+        directory.spec.path = str(self.root.parent)
+        objects = self.data.group, *units, directory
+        self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in objects], synced=True))
 
     async def may_start(self) -> bool:
         self.driver = self.assign()
@@ -115,6 +122,11 @@ class Server:
         before = self.read_record()
         self.install(release)
         await until(lambda: self.read_record() != before)
+
+    async def poll(self) -> None:
+        """Take one look at the programs, as the Active does."""
+        async with (stay := self.gate._stays["app"]).lock:
+            await self.gate._observe(self.scope, stay)
 
     def read_record(self) -> Mapping[str, DataRelease]:
         return programs.decode(record.read(self.scope))
@@ -146,6 +158,8 @@ def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Server, Serve
     monkeypatch.setattr(packages, "read_installed", lambda _: {})
     for name in ("POLL_SECONDS", "IDLE_SECONDS", "REPAIR_POLL_SECONDS"):
         monkeypatch.setattr(program_gate, name, 0.01)
+    for name in ("RECORD_WAIT_SECONDS", "STARTED_RECORD_WAIT_SECONDS"):
+        monkeypatch.setattr(f"hasys.reconciler.upgrades.gate.{name}", 0.0)
     return Server(tmp_path, "n1", data), Server(tmp_path, "n2", data)
 
 
@@ -181,6 +195,26 @@ async def test_rollback_on_the_active_admits_both(pair: tuple[Server, Server], o
         await n1.upgrade(new)
         await n1.upgrade(old)
     assert await n1.may_start()
+    assert await n2.may_start()
+
+
+async def test_unit_restarts_with_a_rollback_that_no_poll_has_seen(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        n1.install("2.0")
+        await n1.poll()
+    n1.install("1.0")
+    await n1.gate.admit(n1.driver)
+    assert await n2.may_start()
+
+
+async def test_newer_standby_starts_after_a_rollback_by_way_of_a_digest(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    for server in pair:
+        server.install("2.0")
+    async with n1.running():
+        await n1.upgrade("between")
+        await n1.upgrade("1.0")
     assert await n2.may_start()
 
 
@@ -246,12 +280,8 @@ async def test_upgrade_that_is_repeated_after_a_restore_counts_again(pair: tuple
     assert not await n2.may_start()
 
 
-async def test_comparison_stands_in_for_an_unreadable_record(
-    pair: tuple[Server, Server], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_comparison_stands_in_for_an_unreadable_record(pair: tuple[Server, Server]) -> None:
     n1, n2 = pair
-    monkeypatch.setattr("hasys.reconciler.upgrades.gate.RECORD_WAIT_SECONDS", 0.0)
-    monkeypatch.setattr("hasys.reconciler.upgrades.gate.STARTED_RECORD_WAIT_SECONDS", 0.0)
     n1.install("2.0")
     n1.data.differ(n1="2.0", n2="1.0")
     n1.data.is_readable = False
@@ -259,6 +289,33 @@ async def test_comparison_stands_in_for_an_unreadable_record(
     assert not await n2.may_start()
     n2.override()
     assert await n2.may_start()
+
+
+async def test_unit_restarts_without_the_record_after_the_standby_was_upgraded(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        pass
+    async with n2.running():
+        n1.install("2.0")
+        n1.data.differ(n1="2.0", n2="1.0")
+    n2.update()
+    n1.data.is_readable = False
+    await n2.gate.admit(n2.driver)
+
+
+async def test_unit_that_starts_before_the_data_does_not_admit_an_older_program(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    n1.data.units["proxy"] = "proxy.service"
+    async with n1.running():
+        await n1.upgrade("2.0")
+    n1.data.differ(n1="2.0", n2="1.0")
+    n2.gate.watch(driver := n2.assign(), lambda _: None)
+    n2.records.write("app", "proxy", {})
+    await n2.poll()
+    for is_readable in (True, False):
+        n1.data.is_readable = is_readable
+        with pytest.raises(PermanentError):
+            await n2.gate.admit(driver)
 
 
 async def test_drill_on_an_older_standby_is_inconclusive(pair: tuple[Server, Server]) -> None:
