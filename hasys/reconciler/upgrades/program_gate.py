@@ -121,6 +121,8 @@ class ProgramGate(PackageGate):
             stay.recorded = {}
             return
         async with stay.lock:
+            if self._has_programs.get(group) and self._has_started(scope, stay):  # A restart must agree with the poll.
+                await self._observe(scope, stay)
             known = await self._call(scope, stay.tracker.compare) if self._has_programs.get(group) else None
             mismatch = known or Mismatch()
             # Once the programs have suited the record, a newer one on the former Active says nothing about the data.
@@ -140,7 +142,7 @@ class ProgramGate(PackageGate):
                 )
                 self._report_once(stay, "PackagesUpdated", group, message)
             # Only a program that is too old keeps the service down. A record that cannot be written does not.
-            if known and await self._observe(scope, stay) and mismatch.needed:
+            if known and await self._observe(scope, stay, is_admitted=True) and mismatch.needed:
                 permission.unlink(missing_ok=True)
 
     async def wait_for_repair(self, driver: Driver) -> bool:
@@ -197,12 +199,18 @@ class ProgramGate(PackageGate):
         while scope := self._find_watched(group, stay):
             async with stay.lock:
                 is_due = anyio.current_time() >= stay.due or self._found.get(group) != stay.found
+                is_due |= stay.is_behind and not stay.has_failed and self._has_started(scope, stay)
                 if is_due or (not stay.has_failed and await self._call(scope, stay.tracker.has_changed)):
                     await self._observe(scope, stay)
             await anyio.sleep(POLL_SECONDS)
         stay.is_watched = False
 
-    async def _observe(self, scope: Scope, stay: _Stay) -> bool:
+    def _has_started(self, scope: Scope, stay: _Stay) -> bool:
+        """Every unit counts, because one may start before the data while an older program has yet to be refused."""
+        records = (self._records.read(scope.name, name) or {} for name in scope.units)
+        return all(record.get("epoch") == stay.epoch for record in records)
+
+    async def _observe(self, scope: Scope, stay: _Stay, *, is_admitted: bool = False) -> bool:
         """Bring the record up to date, and return whether that has succeeded."""
         group, now, before = scope.name, anyio.current_time(), stay.recorded or {}
         found = stay.found = self._found.get(group)
@@ -210,12 +218,14 @@ class ProgramGate(PackageGate):
         stay.used_at = {
             name: stay.used_at.get(name, now) if is_known and name not in (found or ()) else now for name in before
         }
+        is_running = is_admitted or self._has_started(scope, stay)
         observe = partial(
             stay.tracker.observe,
             found=found or (),
             lowered=stay.permitted,
             brief=[name for name, since in stay.changed_at.items() if now - since < BRIEF_SECONDS],
             unused=[name for name, since in stay.used_at.items() if now - since > UNUSED_SECONDS],
+            is_running=is_running,
         )
         result = await self._call(scope, observe)
         stay.has_failed = result is None
@@ -230,9 +240,9 @@ class ProgramGate(PackageGate):
                 self._report_once(stay, "PackageUpdateFailed", group, message)
             return False
         (stay.recorded, mismatch), stay.permitted = result, {}
-        stay.is_behind = bool(mismatch.needed)
+        stay.is_behind = bool(mismatch.needed or mismatch.accepted) and not is_running
         stay.changed_at |= {name: now for name, old in before.items() if stay.recorded.get(name) != old}
-        if mismatch.needed:  # It has started before the record could be read.
+        if mismatch.needed:  # It has started before the record could be read, or while the agent was down.
             self._report_once(stay, "PackageUpdateFailed", group, self._describe_too_old(mismatch.needed))
         if mismatch.accepted:
             message = msg(

@@ -114,13 +114,15 @@ class ProgramTracker:
         lowered: Mapping[str, str] | None = None,
         brief: Collection[str] = (),
         unused: Collection[str] = (),
+        is_running: bool = False,
     ) -> tuple[dict[str, str], Mismatch]:
-        """Record that the installed releases may touch the data from now on. Return the record, and what is too old.
+        """Record that the installed releases may touch the data from now on. Return the record, and what was too old.
 
         An older release replaces that of the data if it has replaced that very release on this node, if an operator has
-        ``lowered`` it, or if a restore has brought it back.
+        ``lowered`` it, or if a restore has brought it back. Any other does so only if the group ``is_running`` with it.
+        The comparison measures a Standby against the Active, so a redundant group would otherwise refuse a takeover.
         """
-        restore = _find_restore(scope)
+        restore, newer = _find_restore(scope), dict[str, DataRelease]()
         with self._editing(scope) as data:
             for name in unused:
                 data.pop(name, None)
@@ -133,11 +135,14 @@ class ProgramTracker:
                 is_chosen = self.installed.get(name) == old.version or (lowered or {}).get(name) == version
                 if self._was_restored(name, old, restore):  # The release that it replaces is the newer one.
                     data[name] = DataRelease(version, tuple(item for item in old.former if item != version), restore)
-                elif is_chosen or not old.forbids(version):
+                    continue
+                if old.forbids(version) and not is_chosen:
+                    newer[name] = old
+                if is_running or name not in newer:
                     moved = old.move_to(version, was_brief=name in brief, in_use=_list_compared(scope, name))
                     data[name] = replace(moved, restore=restore)
         self.installed, self.pending = self.installed | installed, {}
-        return {name: release.version for name, release in data.items()}, _compare(scope, data, installed)
+        return {name: release.version for name, release in data.items()}, _compare(scope, newer, installed)
 
     def _was_restored(self, name: str, release: DataRelease, restore: str) -> bool:
         """A restore also takes the programs back. That says nothing about a node that never had the data's release."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import random
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -15,8 +16,10 @@ import anyio
 import pytest
 from anyio import to_thread
 
-from hasys.api.schema import kinds
-from hasys.api.server.difference_updates import set_acceptances
+from hasys.api.schema import differences, kinds
+from hasys.api.server.difference_updates import set_acceptances, update_differences
+from hasys.comparison.machine import Machine
+from hasys.comparison.software.releases import read_release
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.upgrades import program_gate, programs, requests
@@ -29,6 +32,7 @@ from hasys.resources.systemd_unit.upgrades import packages, record
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Tracker
 from hasys.resources.systemd_unit.upgrades.versions import Installed
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio
@@ -94,7 +98,7 @@ class Server:
         )
         directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data", group="app"))
         directory.spec.path = str(self.root.parent)
-        objects = self.data.group, *units, directory
+        objects: list[Any] = [self.data.group, *units, directory]
         self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in objects], synced=True))
 
     async def may_start(self) -> bool:
@@ -109,7 +113,7 @@ class Server:
     async def running(self, *, is_discovered: bool = True) -> AsyncIterator[None]:
         """The end is a power loss."""
         assert await self.may_start()
-        self.records.write("app", "web", {})
+        self.launch("web")
         if is_discovered:
             self.gate.note_programs("app", [UNIT])
         async with anyio.create_task_group() as tasks:
@@ -122,6 +126,9 @@ class Server:
         before = self.read_record()
         self.install(release)
         await until(lambda: self.read_record() != before)
+
+    def launch(self, name: str) -> None:
+        self.records.write("app", name, {"epoch": self.data.group.status.assignment.epoch})
 
     async def poll(self) -> None:
         """Take one look at the programs, as the Active does."""
@@ -140,6 +147,17 @@ class Server:
     def override(self) -> None:
         """Do what ``hasys data downgrade`` does."""
         requests.refusal_file(self.config, "app").rename(requests.permission_file(self.config, "app"))
+
+
+def compare(pair: tuple[Server, Server]) -> bool:
+    """Store the comparison of the installed releases, and return whether it calls the group redundant."""
+    key, group, reports = f"version:{UNIT}", pair[0].data.group, {}
+    for server in pair:
+        (machine := Machine(str(server.root))).begin_pass(())
+        fact = pb.Fact(attributes={"version": read_release(machine, UNIT).version})
+        reports[server.name] = api.GroupFacts(facts={key: fact}, discovered={key: True})
+    update_differences(group, reports)
+    return not any(item.needs_attention for item in differences.evaluate(group))
 
 
 async def until(condition: Callable[[], bool]) -> None:
@@ -242,7 +260,7 @@ async def test_last_server_records_an_upgrade_without_the_comparison(pair: tuple
     assert not await n2.may_start()
 
 
-async def test_acceptance_admits_one_pair_of_versions_and_keeps_the_record(pair: tuple[Server, Server]) -> None:
+async def test_acceptance_admits_one_pair_of_versions(pair: tuple[Server, Server]) -> None:
     n1, n2 = pair
     n1.install("2.0")
     n1.data.differ(n1="2.0", n2="1.0")
@@ -250,10 +268,96 @@ async def test_acceptance_admits_one_pair_of_versions_and_keeps_the_record(pair:
     async with n1.running():
         pass
     assert await n2.may_start()
-    assert (n2.read_record()[UNIT].version, n2.events) == ("2.0", ["PackageUpdateFailed"])
+    assert (n2.read_record()[UNIT].version, n2.events) == ("1.0", ["PackageUpdateFailed"])
     async with n1.running():
+        assert n1.read_record()[UNIT].version == "2.0"
         await n1.upgrade("3.0")
     assert not await n2.may_start()
+
+
+@pytest.mark.parametrize(("standby", "may_start"), [("0.9", False), ("1.0", True), ("1.5", True)])
+async def test_accepted_release_that_has_run_decides_about_the_standby(
+    pair: tuple[Server, Server], standby: str, may_start: bool
+) -> None:
+    n1, n2 = pair
+    n1.install("2.0")
+    n1.data.differ(n1="2.0", n2="1.0")
+    set_acceptances(n1.data.group, [f"version:{UNIT}"], pb.DifferenceAcceptance())
+    async with n1.running():
+        pass
+    async with n2.running():
+        n1.install(standby)
+    assert compare(pair) == may_start
+    assert await n1.may_start() == may_start
+
+
+async def test_unit_of_an_earlier_epoch_does_not_count_as_running(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    async with n2.running():
+        pass
+    async with n1.running():
+        await n1.upgrade("2.0")
+    assert not await n2.may_start()
+    await n2.poll()
+    assert not await n2.may_start()
+
+
+@pytest.mark.parametrize("has_exited", [False, True])
+async def test_record_follows_a_rollback_while_the_agent_was_down(
+    pair: tuple[Server, Server], has_exited: bool
+) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        await n1.upgrade("2.0")
+    n1.install("1.0")
+    n1.restart_agent()
+    n1.gate.watch(n1.driver, lambda _: None)
+    await (n1.gate.admit(n1.driver) if has_exited else n1.poll())
+    assert n1.events == ["PackageUpdateFailed"]  # It may also have started before the record could be read.
+    assert await n2.may_start()
+
+
+async def test_record_follows_an_older_program_as_soon_as_the_last_unit_has_started(
+    pair: tuple[Server, Server],
+) -> None:
+    n1, n2 = pair
+    n1.data.units["proxy"] = "proxy.service"
+    async with n1.running():
+        await n1.upgrade("2.0")
+    n1.data.is_readable = False
+    assert await n2.may_start()
+    n1.data.is_readable = True
+    n2.launch("web")
+    await n2.poll()
+    assert n2.read_record()[UNIT].version == "2.0"
+    n2.launch("proxy")
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(n2.gate.run)
+        await until(lambda: n2.read_record()[UNIT].version == "1.0")
+        tasks.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_standby_of_a_redundant_group_is_never_refused(pair: tuple[Server, Server], seed: int) -> None:
+    rng, (active, standby), data = random.Random(seed), pair, pair[0].data
+    releases = ["1.0", "2.0", "3.0", *["first", "second"] * (seed % 2)]
+    async with active.running():
+        pass
+    for step in range(60):
+        if rng.random() < 0.3:
+            active.restart_agent()
+            active.gate.watch(active.driver, lambda _: None)
+        rng.choice(pair).install(rng.choice(releases))
+        await active.poll()
+        if not compare(pair) and rng.random() < 0.4:
+            set_acceptances(data.group, [f"version:{UNIT}"], pb.DifferenceAcceptance())
+        if compare(pair) and rng.random() < 0.7:
+            active, standby = standby, active
+            data.is_readable = rng.random() < 0.8
+            assert await active.may_start(), f"step {step}"
+            data.is_readable = True
+            active.launch("web")
+            await active.poll()
 
 
 async def test_restore_admits_only_the_program_that_it_has_taken_back(pair: tuple[Server, Server]) -> None:
@@ -310,7 +414,7 @@ async def test_unit_that_starts_before_the_data_does_not_admit_an_older_program(
         await n1.upgrade("2.0")
     n1.data.differ(n1="2.0", n2="1.0")
     n2.gate.watch(driver := n2.assign(), lambda _: None)
-    n2.records.write("app", "proxy", {})
+    n2.launch("proxy")
     await n2.poll()
     for is_readable in (True, False):
         n1.data.is_readable = is_readable
