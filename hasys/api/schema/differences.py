@@ -111,17 +111,21 @@ def _covers(acceptance: pb.DifferenceAcceptance, difference: pb.Difference, node
 def accepts_versions(group: pb.Group, node: str, package: str, own: str, other: str, prefix: str = "package:") -> bool:
     """Return whether a difference was accepted with the version ``own`` on the node and ``other`` on another one.
 
-    The versions in the stored facts do not count, because they lag behind an upgrade.
+    The versions in the stored facts do not count, because they lag behind an upgrade. Once the nodes are equal, it does
+    not matter which of them had ``own``, because the group is then redundant and either must take over.
     """
     key, comparison = prefix + package, group.status.comparison
-    facts = (fact for item in comparison.differences if item.key == key for fact in item.nodes.values())
+    facts = [fact for item in comparison.differences if item.key == key for fact in item.nodes.values()]
     states = [{}, *(dict(fact.attributes) for fact in facts)]  # A fingerprint also covers an unmet dependency.
     ours, theirs = (
         {fact_fingerprint(pb.Fact(attributes=state | {"version": version})) for state in states}
         for version in (own, other)
     )
     accepted = (item.fingerprints for item in comparison.acceptances if item.key == key)
-    return any(item.get(node) in ours and not theirs.isdisjoint(item.values()) for item in accepted)
+    return any(
+        not ours.isdisjoint([item.get(node)] if facts else item.values()) and not theirs.isdisjoint(item.values())
+        for item in accepted
+    )
 
 
 def list_fingerprints(facts: Mapping[str, pb.Fact]) -> dict[str, str]:

@@ -577,6 +577,14 @@ async def test_acceptance_of_other_versions_admits_nothing(old_gate: Gate, own: 
         await old_gate.admit(unit("db"))
 
 
+async def test_version_that_was_accepted_on_the_other_node_starts_once_the_nodes_are_equal(old_gate: Gate) -> None:
+    accept(old_gate, "2.0-1", "1.0-1")
+    del old_gate.group.status.comparison.differences[:]
+    old_gate.update()
+    await old_gate.launch("db")
+    assert (old_gate.actions, old_gate.events) == ([], ["PackageUpdateFailed"])
+
+
 async def test_accepted_older_version_starts_although_the_record_is_unreadable(tmp_path: Path) -> None:
     gate = Gate(tmp_path, "1.0-1", NEW)
     gate.readable_at = math.inf
