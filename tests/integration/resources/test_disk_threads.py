@@ -15,6 +15,12 @@ pytestmark = pytest.mark.anyio
 
 
 @pytest.fixture
+def anyio_backend() -> str:
+    """A virtual clock would jump to the deadline while a thread works."""
+    return "asyncio"
+
+
+@pytest.fixture
 def disk_responds(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     """Yield an event that simulates a disk, which hangs until the event is set."""
     monkeypatch.setattr(disk_threads, "CANCEL_GRACE_SECONDS", 0.02)
@@ -32,7 +38,7 @@ async def test_call_on_hung_disk_is_cancellable_and_next_call_waits_for_it(
         disk_responds.wait()
         done.append(label)
 
-    with anyio.fail_after(30):
+    with anyio.fail_after(5):
         for _ in range(2 * disk_threads.MAX_THREADS):
             with anyio.move_on_after(0.01):
                 await pool.run(write, "first")
