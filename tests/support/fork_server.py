@@ -88,7 +88,7 @@ class ForkedProcess:
 
     def send_signal(self, sig: int) -> None:
         """Send a signal through the pidfd, so that it never reaches another process that has reused the pid."""
-        if not self._has_exited(0):
+        with contextlib.suppress(ProcessLookupError):  # It may exit at any moment.
             syscalls.pidfd_send_signal(self._fd, signal.Signals(sig))
 
     def kill(self) -> None:
