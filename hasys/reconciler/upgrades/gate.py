@@ -187,7 +187,7 @@ class PackageGate:
         has_started = predecessors(unit, resources).issuperset(scope.data_resources)
         seconds = STARTED_RECORD_WAIT_SECONDS if has_started else RECORD_WAIT_SECONDS
         message = msg("upgrades.unreadable", "cannot read which package versions the data has been used with")
-        async with _showing_progress(driver, message):
+        async with showing_progress(driver, message):
             async for _ in Attempts(seconds, RECORD_POLL_SECONDS):
                 if gap := await self.measure(scope):
                     return gap
@@ -219,7 +219,7 @@ class PackageGate:
             if gap.too_old and not requests.permission_file(self._config, scope.name).exists():
                 await self._wait_for_package_manager(driver, LOCK_WAIT_SECONDS)
             message = msg("upgrades.admitting", "bringing the packages and the data to the same version")
-            async with _showing_progress(driver, message):
+            async with showing_progress(driver, message):
                 problem = (await self.request(Request(requests.ADMIT, scope.name, may_install))).problem
             # Only a package that is too old keeps the service down. A record that cannot be written does not.
             start.refusal = problem if problem and (await self.measure(scope) or gap).too_old else ""
@@ -240,7 +240,7 @@ class PackageGate:
         if has_failed:  # Clients of a unit that runs must not wait for apt.
             await self._wait_for_package_manager(driver, RESTART_SECONDS)
         message = msg("upgrades.migrating", "running the postponed package scripts on the data")
-        async with _showing_progress(driver, message), start.lock:
+        async with showing_progress(driver, message), start.lock:
             problem = await self._migrate(group, start) if start.is_pending else ""
         if start.is_waiting:
             if not has_failed:
@@ -356,7 +356,7 @@ def _find_too_old(group: pb.Group, node: str) -> Refusal:
 
 
 @asynccontextmanager
-async def _showing_progress(driver: Driver, message: str) -> AsyncIterator[None]:
+async def showing_progress(driver: Driver, message: str) -> AsyncIterator[None]:
     """Keep the start from timing out."""
 
     async def show_progress() -> None:

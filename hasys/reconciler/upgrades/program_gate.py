@@ -20,11 +20,13 @@ from hasys.model.difference_rules import VERSION_KEY
 from hasys.model.errors import HasysError
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.upgrades import programs, requests
-from hasys.reconciler.upgrades.gate import MEASURE_TIMEOUT_SECONDS, REPAIR_POLL_SECONDS, PackageGate
+from hasys.reconciler.upgrades.gate import MEASURE_TIMEOUT_SECONDS, REPAIR_POLL_SECONDS, PackageGate, showing_progress
 from hasys.reconciler.upgrades.programs import Mismatch, ProgramTracker
 from hasys.reconciler.upgrades.requests import Refusal
 from hasys.resources import disk_threads
 from hasys.resources.driver import Driver, PermanentError
+from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices
+from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
 from hasys.util import dataclass_json
@@ -51,13 +53,15 @@ class _Stay:
     tracker: ProgramTracker
     lock: anyio.Lock = field(default_factory=anyio.Lock)
     refusal: Mismatch | None = None
+    was_supplied: bool = False
+    """Whether the supplier had the releases of that refusal at the last look."""
     permitted: Mapping[str, str] = field(default_factory=dict)
     """The older releases that an operator has let run, until the record has them."""
     is_watched: bool = False
     has_failed: bool = False
     is_behind: bool = False
     """Whether the last observation has left a program that is older than the record."""
-    recorded: Mapping[str, str] | None = None
+    recorded: Mapping[str, DataRelease] | None = None
     """The release of each program in the record, or None until that has been read."""
     found: Collection[str] | None = None
     """The programs that the comparison had found at the last observation."""
@@ -71,11 +75,17 @@ class ProgramGate(PackageGate):
     """Extends the rules for packages to the programs that no package provides. hasys cannot install those."""
 
     def __init__(
-        self, config: NodeConfig, cache: ObjectCache, record_event: Callable[[str, Ref, int, str], None], root: str = ""
+        self,
+        config: NodeConfig,
+        cache: ObjectCache,
+        record_event: Callable[[str, Ref, int, str], None],
+        root: str = "",
+        *,
+        services: NodeServices | None = None,
     ) -> None:
         """``root`` is the directory that stands for ``/``."""
         super().__init__(config, cache, record_event)
-        self._root = root
+        self._root, self._services = root, services or NodeServices()
         self._stays: dict[str, _Stay] = {}
         self._found: dict[str, Collection[str]] = {}
         self._has_programs: dict[str, bool | None] = {}
@@ -83,6 +93,10 @@ class ProgramGate(PackageGate):
 
     def note_programs(self, group: str, names: Collection[str]) -> None:
         self._found[group] = names
+
+    def get_programs(self, group: str) -> Mapping[str, DataRelease]:
+        stay, epoch = self._stays.get(group), self._cache.groups.get(group, pb.Group()).status.assignment.epoch
+        return (stay.recorded or {}) if stay and stay.epoch >= epoch else {}
 
     async def measure(self, scope: Scope, *, is_standby: bool = False) -> Gap | None:
         gap = await super().measure(scope, is_standby=is_standby)
@@ -116,6 +130,10 @@ class ProgramGate(PackageGate):
         group, stay = driver.context.instance.group, self._get_stay(driver)
         permission = requests.permission_file(self._config, group)
         permitted, stay.refusal = read_or_empty(permission), None  # The job for the packages removes that file.
+        if (supplier := self._services.get(RELEASE_SUPPLIER)) and supplier.is_unfinished(group):
+            async with showing_progress(driver, _describe_installation()), stay.lock:
+                if supplier.is_unfinished(group):  # Another unit may have been first.
+                    await supplier.install(group, {})
         await super().admit(driver)
         if (scope := self.find_scope(group)) is None or self._has_programs.get(group) is False:
             stay.recorded = {}
@@ -123,15 +141,18 @@ class ProgramGate(PackageGate):
         async with stay.lock:
             if self._has_programs.get(group) and self._has_started(scope, stay):  # A restart must agree with the poll.
                 await self._observe(scope, stay)
-            known = await self._call(scope, stay.tracker.compare) if self._has_programs.get(group) else None
-            mismatch = known or Mismatch()
-            # Once the programs have suited the record, a newer one on the former Active says nothing about the data.
-            if known is None and (stay.recorded is None or stay.is_behind):
-                mismatch = await self._call(scope, stay.tracker.compare_with_peer) or mismatch
+            known, mismatch = await self._compare(scope, stay)
+            content = dataclass_json.encode(Refusal(mismatch.installed, mismatch.needed))
+            if content not in (permitted, read_or_empty(permission)) and self._can_supply(group, mismatch):
+                async with showing_progress(driver, _describe_installation()):
+                    await self._services[RELEASE_SUPPLIER].install(group, mismatch.needed)
+                known, mismatch = await self._compare(scope, stay)
+                if not mismatch.needed:
+                    requests.refusal_file(self._config, group).unlink(missing_ok=True)
             refusal = Refusal(mismatch.installed, mismatch.needed)
             is_permitted = permitted == dataclass_json.encode(refusal)
             if mismatch.needed and not (is_permitted or requests.ask_permission(self._config, group, refusal)):
-                stay.refusal = mismatch
+                stay.refusal, stay.was_supplied = mismatch, self._can_supply(group, mismatch)
                 raise PermanentError(self._describe_refusal(group, mismatch))
             if mismatch.needed:
                 stay.permitted = mismatch.installed
@@ -144,6 +165,17 @@ class ProgramGate(PackageGate):
             # Only a program that is too old keeps the service down. A record that cannot be written does not.
             if known and await self._observe(scope, stay, is_admitted=True) and mismatch.needed:
                 permission.unlink(missing_ok=True)
+
+    async def _compare(self, scope: Scope, stay: _Stay) -> tuple[Mismatch | None, Mismatch]:
+        known = await self._call(scope, stay.tracker.compare) if self._has_programs.get(scope.name) else None
+        # Once the programs have suited the record, a newer one on the former Active says nothing about the data.
+        if known is None and (stay.recorded is None or stay.is_behind):
+            return None, await self._call(scope, stay.tracker.compare_with_peer) or Mismatch()
+        return known, known or Mismatch()
+
+    def _can_supply(self, group: str, mismatch: Mismatch) -> bool:
+        supplier = self._services.get(RELEASE_SUPPLIER)
+        return bool(supplier and mismatch.needed and supplier.has(group, mismatch.needed))
 
     async def wait_for_repair(self, driver: Driver) -> bool:
         group, stay = driver.context.instance.group, self._get_stay(driver)
@@ -158,6 +190,9 @@ class ProgramGate(PackageGate):
             if mismatch and not mismatch.needed:
                 requests.refusal_file(self._config, group).unlink(missing_ok=True)
                 stay.refusal = None
+            was_supplied, stay.was_supplied = stay.was_supplied, self._can_supply(group, refusal)
+            if stay.was_supplied and not was_supplied:
+                break
         return True
 
     def _describe_refusal(self, group: str, mismatch: Mismatch) -> str:
@@ -212,7 +247,8 @@ class ProgramGate(PackageGate):
 
     async def _observe(self, scope: Scope, stay: _Stay, *, is_admitted: bool = False) -> bool:
         """Bring the record up to date, and return whether that has succeeded."""
-        group, now, before = scope.name, anyio.current_time(), stay.recorded or {}
+        group, now = scope.name, anyio.current_time()
+        before = {name: release.version for name, release in (stay.recorded or {}).items()}
         found = stay.found = self._found.get(group)
         is_known = found is not None and scope.group.status.phase == "Running"
         stay.used_at = {
@@ -241,7 +277,9 @@ class ProgramGate(PackageGate):
             return False
         (stay.recorded, mismatch), stay.permitted = result, {}
         stay.is_behind = bool(mismatch.needed or mismatch.accepted) and not is_running
-        stay.changed_at |= {name: now for name, old in before.items() if stay.recorded.get(name) != old}
+        stay.changed_at |= {
+            name: now for name, new in stay.recorded.items() if before.get(name, new.version) != new.version
+        }
         if mismatch.needed:  # It has started before the record could be read, or while the agent was down.
             self._report_once(stay, "PackageUpdateFailed", group, self._describe_too_old(mismatch.needed))
         if mismatch.accepted:
@@ -266,6 +304,10 @@ class ProgramGate(PackageGate):
         except Exception:  # A file of any content must not crash the agent.
             log.exception("%s: cannot compare the programs with the data", scope.name)
         return None
+
+
+def _describe_installation() -> str:
+    return msg("upgrades.installing_release", "installing the release of the programs that the data needs")
 
 
 def _list(versions: Mapping[str, str]) -> str:

@@ -16,9 +16,9 @@ from hasys.api.schema.differences import accepts_versions
 from hasys.comparison.machine import Machine
 from hasys.comparison.software.releases import read_release
 from hasys.model.difference_rules import VERSION_KEY
-from hasys.model.package_versions import are_ordered, is_older_release
 from hasys.resources.replicated_directory.restore_marker import read_stamp
 from hasys.resources.systemd_unit.upgrades import notes, record
+from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion
 from hasys.util import dataclass_json
@@ -26,35 +26,8 @@ from hasys.util import dataclass_json
 log = logging.getLogger(__name__)
 
 ENTRY = "hasys-unpackaged-programs"
-MAX_PROGRAMS, MAX_FORMER = 12, 6
+MAX_PROGRAMS = 12
 """The record shares about 4 KiB with the other attributes of its directory."""
-
-
-@dataclass(frozen=True, slots=True)
-class DataRelease:
-    """What the data has seen of a program. The field names are stored."""
-
-    version: str
-    former: tuple[str, ...] = ()
-    """The releases that the data has left behind, if their names do not show that, as with digests."""
-    restore: str = ""
-    """The last restore of the data when this was recorded."""
-
-    def forbids(self, version: str) -> bool:
-        """The names decide if they can. A rollback by way of a digest leaves a newer version among the former ones."""
-        return is_older_release(version, self.version) if are_ordered(version, self.version) else version in self.former
-
-    def move_to(self, version: str, *, was_brief: bool = False, in_use: Collection[str] = ()) -> DataRelease:
-        """Return the state once another release runs on the data. If that goes back, the abandoned one is newer.
-
-        A file that is being written has many digests. Each ``was_brief``, and must not displace a real release.
-        Nor must any number of upgrades displace one that is still ``in_use`` on another node.
-        """
-        former = [item for item in self.former if item != version]
-        if version != self.version and not (self.forbids(version) or are_ordered(version, self.version)):
-            former.insert(len(former) if was_brief else 0, self.version)
-        former.sort(key=lambda item: item not in in_use)
-        return replace(self, version=version, former=tuple(former[:MAX_FORMER]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +88,7 @@ class ProgramTracker:
         brief: Collection[str] = (),
         unused: Collection[str] = (),
         is_running: bool = False,
-    ) -> tuple[dict[str, str], Mismatch]:
+    ) -> tuple[dict[str, DataRelease], Mismatch]:
         """Record that the installed releases may touch the data from now on. Return the record, and what was too old.
 
         An older release replaces that of the data if it has replaced that very release on this node, if an operator has
@@ -142,7 +115,7 @@ class ProgramTracker:
                     moved = old.move_to(version, was_brief=name in brief, in_use=_list_compared(scope, name))
                     data[name] = replace(moved, restore=restore)
         self.installed, self.pending = self.installed | installed, {}
-        return {name: release.version for name, release in data.items()}, _compare(scope, newer, installed)
+        return data, _compare(scope, newer, installed)
 
     def _was_restored(self, name: str, release: DataRelease, restore: str) -> bool:
         """A restore also takes the programs back. That says nothing about a node that never had the data's release."""

@@ -12,6 +12,7 @@ from hasys.util import systemd
 def start_package_services(agent: Components) -> None:
     """Start them once. Their jobs need systemd."""
     if systemd.is_running() and agent.services.get(START_GATE) is None:
-        agent.services[START_GATE] = gate = ProgramGate(agent.config, agent.cache, agent.reporter.record_event)
+        gate = ProgramGate(agent.config, agent.cache, agent.reporter.record_event, services=agent.services)
+        agent.services[START_GATE] = gate
         agent.start(gate)
         agent.start(PackageFollower(agent.config, agent.cache, gate))

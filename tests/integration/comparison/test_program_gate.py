@@ -24,11 +24,11 @@ from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.upgrades import program_gate, programs, requests
 from hasys.reconciler.upgrades.program_gate import ProgramGate
-from hasys.reconciler.upgrades.programs import DataRelease
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
-from hasys.resources.kind_registration import PreprovisionedDriver
+from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices, PreprovisionedDriver
 from hasys.resources.systemd_unit.upgrades import packages, record
+from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Tracker
 from hasys.resources.systemd_unit.upgrades.versions import Installed
@@ -68,10 +68,17 @@ class Server:
         self.write(f"etc/systemd/system/{UNIT}", "[Service]\nExecStart=/opt/app/run")
         self.config.run_dir.mkdir()
         self.install("1.0")
+        self.services = NodeServices()
         self.restart_agent()
 
     def restart_agent(self) -> None:
-        self.gate = ProgramGate(self.config, self.cache, lambda reason, *_: self.events.append(reason), str(self.root))
+        self.gate = ProgramGate(
+            self.config,
+            self.cache,
+            lambda reason, *_: self.events.append(reason),
+            str(self.root),
+            services=self.services,
+        )
 
     def write(self, path: str, text: str) -> None:
         (file := self.root / path).parent.mkdir(parents=True, exist_ok=True)
@@ -147,6 +154,30 @@ class Server:
     def override(self) -> None:
         """Do what ``hasys data downgrade`` does."""
         requests.refusal_file(self.config, "app").rename(requests.permission_file(self.config, "app"))
+
+
+class Supplier:
+    """It has a copy of at most one release."""
+
+    def __init__(self, server: Server, release: str = "") -> None:
+        self.server, self.release, self.calls = server, release, list[Mapping[str, str]]()
+        self.is_broken = self.is_interrupted = False
+        self.looks = 0
+        server.services[RELEASE_SUPPLIER] = self
+
+    async def install(self, group: str, needed: Mapping[str, str]) -> None:
+        self.calls.append(needed)
+        await anyio.wait_all_tasks_blocked()
+        if not self.is_broken:
+            self.server.install(self.release)
+            self.is_interrupted = False
+
+    def has(self, group: str, needed: Mapping[str, str]) -> bool:
+        self.looks += 1
+        return needed == {UNIT: self.release}
+
+    def is_unfinished(self, group: str) -> bool:
+        return self.is_interrupted
 
 
 def compare(pair: tuple[Server, Server]) -> bool:
@@ -448,6 +479,82 @@ async def test_record_of_packages_neither_loses_the_programs_nor_counts_them(
     assert not await n2.may_start()
 
 
+@pytest.fixture
+async def outdated(pair: tuple[Server, Server]) -> Server:
+    """Return the Standby, which has 1.0, after a power loss of the Active, which had 2.0."""
+    async with pair[0].running():
+        await pair[0].upgrade("2.0")
+    pair[0].data.differ(n1="2.0", n2="1.0")
+    pair[1].update()
+    return pair[1]
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+async def test_supplier_installs_the_release_once_for_all_units(outdated: Server, is_readable: bool) -> None:
+    supplier, driver, outdated.data.is_readable = Supplier(outdated, "2.0"), outdated.assign(), is_readable
+    async with anyio.create_task_group() as tasks:
+        for _ in range(2):
+            tasks.start_soon(outdated.gate.admit, driver)
+    assert supplier.calls == [{UNIT: "2.0"}]
+    assert driver.condition.progress
+    assert not requests.refusal_file(outdated.config, "app").exists()
+
+
+async def test_permission_of_an_operator_precedes_the_supplier(outdated: Server) -> None:
+    assert not await outdated.may_start()
+    outdated.override()
+    supplier = Supplier(outdated, "2.0")
+    assert await outdated.may_start()
+    assert (supplier.calls, outdated.read_record()[UNIT].version) == ([], "1.0")
+
+
+async def test_refusal_ends_when_the_supplier_gets_the_release(outdated: Server) -> None:
+    supplier = Supplier(outdated)
+    assert not await outdated.may_start()
+    supplier.release = "2.0"
+    assert await outdated.gate.wait_for_repair(outdated.driver)
+    assert await outdated.may_start()
+    assert supplier.calls == [{UNIT: "2.0"}]
+    assert not requests.refusal_file(outdated.config, "app").exists()
+
+
+async def test_failed_installation_is_repeated_only_with_another_copy(outdated: Server) -> None:
+    supplier, results = Supplier(outdated, "2.0"), list[bool]()
+    supplier.is_broken = True
+    assert not await outdated.may_start()
+
+    async def wait() -> None:
+        results.append(await outdated.gate.wait_for_repair(outdated.driver))
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(wait)
+        for release in ("2.0", ""):
+            supplier.release, supplier.looks = release, 0
+            await until(lambda: supplier.looks > 2 or bool(results))
+        assert not results
+        supplier.release = "2.0"
+    assert (results, len(supplier.calls)) == ([True], 1)
+
+
+async def test_interrupted_installation_ends_before_its_mixture_is_recorded(outdated: Server) -> None:
+    supplier, before = Supplier(outdated, "2.0"), outdated.read_record()
+    outdated.install("mixture")
+    supplier.is_interrupted = True
+    assert await outdated.may_start()
+    assert (supplier.calls, outdated.read_record()) == ([{}], before)
+
+
+async def test_only_the_active_knows_the_programs_of_the_record(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        n1.install("2.0")
+        await n1.poll()
+    assert n1.gate.get_programs("app")[UNIT].forbids("1.0")
+    n2.assign()
+    n1.update()
+    assert n1.gate.get_programs("app") == n2.gate.get_programs("app") == {}
+
+
 def test_many_upgrades_do_not_displace_the_release_of_the_standby() -> None:
     release = DataRelease("build-old")
     for number in range(50):
@@ -460,4 +567,4 @@ def test_file_that_is_being_written_does_not_displace_the_last_release() -> None
     for size in range(1, 50):
         release = release.move_to(f"build-{size}", was_brief=True)
     assert release.forbids("build-old")
-    assert len(release.former) == programs.MAX_FORMER
+    assert len(release.former) == record.MAX_FORMER

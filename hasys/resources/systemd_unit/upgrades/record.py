@@ -12,10 +12,11 @@ import errno
 import logging
 import os
 import zlib
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from hasys.model.package_versions import are_ordered, is_older_release
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion
 from hasys.util import dataclass_json
@@ -26,6 +27,35 @@ log = logging.getLogger(__name__)
 ATTRIBUTE = "trusted.hasys_packages"
 """Replication carries this name, unlike those below ``trusted.hasys.``. A restore leaves it as it is."""
 _ABSENT = (errno.ENODATA, errno.ENOENT, errno.ENOTSUP)
+MAX_FORMER = 6
+"""The record shares about 4 KiB with the other attributes of its directory."""
+
+
+@dataclass(frozen=True, slots=True)
+class DataRelease:
+    """What the data has seen of a program. The field names are stored."""
+
+    version: str
+    former: tuple[str, ...] = ()
+    """The releases that the data has left behind, if their names do not show that, as with digests."""
+    restore: str = ""
+    """The last restore of the data when this was recorded."""
+
+    def forbids(self, version: str) -> bool:
+        """The names decide if they can. A rollback by way of a digest leaves a newer version among the former ones."""
+        return is_older_release(version, self.version) if are_ordered(version, self.version) else version in self.former
+
+    def move_to(self, version: str, *, was_brief: bool = False, in_use: Collection[str] = ()) -> DataRelease:
+        """Return the state once another release runs on the data. If that goes back, the abandoned one is newer.
+
+        A file that is being written has many digests. Each ``was_brief``, and must not displace a real release.
+        Nor must any number of upgrades displace one that is still ``in_use`` on another node.
+        """
+        former = [item for item in self.former if item != version]
+        if version != self.version and not (self.forbids(version) or are_ordered(version, self.version)):
+            former.insert(len(former) if was_brief else 0, self.version)
+        former.sort(key=lambda item: item not in in_use)
+        return replace(self, version=version, former=tuple(former[:MAX_FORMER]))
 
 
 @dataclass(frozen=True, slots=True)
