@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
 
@@ -19,13 +19,14 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.difference_rules import VERSION_KEY
 from hasys.model.errors import HasysError
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.upgrades import programs, requests
+from hasys.reconciler.upgrades import requests
 from hasys.reconciler.upgrades.gate import MEASURE_TIMEOUT_SECONDS, REPAIR_POLL_SECONDS, PackageGate, showing_progress
 from hasys.reconciler.upgrades.programs import Mismatch, ProgramTracker
 from hasys.reconciler.upgrades.requests import Refusal
 from hasys.resources import disk_threads
 from hasys.resources.driver import Driver, PermanentError
 from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices
+from hasys.resources.systemd_unit.upgrades import record
 from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap
@@ -100,9 +101,8 @@ class ProgramGate(PackageGate):
 
     async def measure(self, scope: Scope, *, is_standby: bool = False) -> Gap | None:
         gap = await super().measure(scope, is_standby=is_standby)
-        self._has_programs[scope.name] = programs.ENTRY in gap.data if gap else None
-        # That entry must not pass for the beginning of the packages' record.
-        return gap and replace(gap, data={name: data for name, data in gap.data.items() if name != programs.ENTRY})
+        self._has_programs[scope.name] = bool(gap.programs) if gap else None
+        return gap
 
     async def explain_postponed(self, group: str) -> str:
         names = [
@@ -167,7 +167,11 @@ class ProgramGate(PackageGate):
                 permission.unlink(missing_ok=True)
 
     async def _compare(self, scope: Scope, stay: _Stay) -> tuple[Mismatch | None, Mismatch]:
-        known = await self._call(scope, stay.tracker.compare) if self._has_programs.get(scope.name) else None
+        known = (
+            await self._call(scope, lambda _: stay.tracker.compare(scope, record.read(scope).programs))
+            if self._has_programs.get(scope.name)
+            else None
+        )
         # Once the programs have suited the record, a newer one on the former Active says nothing about the data.
         if known is None and (stay.recorded is None or stay.is_behind):
             return None, await self._call(scope, stay.tracker.compare_with_peer) or Mismatch()

@@ -1,12 +1,10 @@
 """Compare the unpackaged programs of this node with a group's data, and record their releases with it.
 
-They are one entry in the record of package versions, under a name that no package has. An older hasys therefore keeps
-them when it writes the record, and a database needs no second comment. Everything here blocks.
+Everything here blocks.
 """
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -20,14 +18,6 @@ from hasys.resources.replicated_directory.restore_marker import read_stamp
 from hasys.resources.systemd_unit.upgrades import notes, record
 from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope
-from hasys.resources.systemd_unit.upgrades.versions import DataVersion
-from hasys.util import dataclass_json
-
-log = logging.getLogger(__name__)
-
-ENTRY = "hasys-unpackaged-programs"
-MAX_PROGRAMS = 12
-"""The record shares about 4 KiB with the other attributes of its directory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +45,7 @@ class ProgramTracker:
     def has_changed(self, _: Scope) -> bool:
         return self._machine.has_changed()
 
-    def compare(self, scope: Scope) -> Mismatch:
-        data = decode(record.read(scope))
+    def compare(self, scope: Scope, data: Mapping[str, DataRelease]) -> Mismatch:
         restore = _find_restore(scope)
         valid = {name: release for name, release in data.items() if not self._was_restored(name, release, restore)}
         # The next observation follows a downgrade of the release that has run here.
@@ -102,7 +91,7 @@ class ProgramTracker:
             self.pending = installed = self._read_installed(scope, [*data, *found])
             for name, version in installed.items():
                 if (old := data.get(name)) is None:
-                    if len(data) < MAX_PROGRAMS:
+                    if len(data) < record.MAX_PROGRAMS:
                         data[name] = DataRelease(version, restore=restore)
                     continue
                 is_chosen = self.installed.get(name) == old.version or (lowered or {}).get(name) == version
@@ -129,18 +118,8 @@ class ProgramTracker:
     def _editing(self, scope: Scope) -> Iterator[dict[str, DataRelease]]:
         with notes.editing(self._data_dir, scope.uid):  # Its lock excludes the package hook and the job.
             stored = record.read(scope)
-            yield (data := decode(stored))
-            if data != decode(stored):
-                entry = DataVersion("0", "0", digest=dataclass_json.encode(data).decode())
-                record.write(scope, stored, {**stored.packages, ENTRY: entry})
-
-
-def decode(stored: record.Record) -> dict[str, DataRelease]:
-    if ENTRY in stored.packages:
-        with suppress(dataclass_json.DecodeError):
-            return dict(dataclass_json.decode(Mapping[str, DataRelease], stored.packages[ENTRY].digest.encode()))
-        log.warning("ignoring a damaged record of program versions")
-    return {}
+            yield (data := dict(stored.programs))
+            record.write(scope, stored, replace(stored, programs=data))
 
 
 def _list_compared(scope: Scope, name: str) -> list[str]:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 import errno
 import os
 import random
+import zlib
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -27,11 +29,11 @@ from hasys.reconciler.upgrades.program_gate import ProgramGate
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices, PreprovisionedDriver
-from hasys.resources.systemd_unit.upgrades import packages, record
+from hasys.resources.systemd_unit.upgrades import notes, packages, record
 from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.tracker import Tracker
-from hasys.resources.systemd_unit.upgrades.versions import Installed
+from hasys.resources.systemd_unit.upgrades.versions import DataVersion, Installed
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -143,7 +145,7 @@ class Server:
             await self.gate._observe(self.scope, stay)
 
     def read_record(self) -> Mapping[str, DataRelease]:
-        return programs.decode(record.read(self.scope))
+        return record.read(self.scope).programs
 
     @property
     def scope(self) -> Scope:
@@ -477,6 +479,39 @@ async def test_record_of_packages_neither_loses_the_programs_nor_counts_them(
     await to_thread.run_sync(observe)
     assert "db" in record.read(scope).packages
     assert not await n2.may_start()
+
+
+STORED = (
+    rb'{"is":"Record","uid":"app","serial":1,"packages":{"hasys-unpackaged-programs":{"is":"DataVersion","version":"0",'
+    rb'"configured":"0","minimum":"","digest":"{\"app.service\":{\"is\":\"DataRelease\",\"version\":\"1.0\",'
+    rb'\"former\":[],\"restore\":\"\"}}","rejected":"","proven":""}}}'
+)
+
+
+async def test_programs_are_stored_as_a_package_that_an_older_hasys_keeps(pair: tuple[Server, Server]) -> None:
+    async with pair[0].running():
+        assert zlib.decompress(base64.b64decode(pair[0].data.attribute)) == STORED
+
+
+@pytest.mark.parametrize("change", [(b"restore", b"later_field"), (b"former", b"damaged\\n")])
+def test_write_of_the_packages_keeps_the_stored_programs(
+    pair: tuple[Server, Server], change: tuple[bytes, bytes]
+) -> None:
+    n1, stored = pair[0], STORED.replace(*change)
+    n1.update()
+    n1.data.attribute = base64.b64encode(zlib.compress(stored))
+    with notes.editing(n1.config.data_dir, "app") as own:
+        own.assumed = {"db": DataVersion("1", "1")}
+    Tracker(n1.config.data_dir, n1.scope).confirm({"db": "1"})
+    assert list(record.read(n1.scope).packages) == ["db"]
+    assert stored.partition(b'"packages":{')[2] in zlib.decompress(base64.b64decode(n1.data.attribute))
+
+
+def test_programs_in_the_notes_of_an_older_hasys_are_no_package(pair: tuple[Server, Server]) -> None:
+    (n1 := pair[0]).update()
+    with notes.editing(n1.config.data_dir, "app") as own:
+        own.assumed = {"hasys-unpackaged-programs": DataVersion("0", "0", digest="{}")}
+    assert not Tracker(n1.config.data_dir, n1.scope).measure().is_recorded
 
 
 @pytest.fixture

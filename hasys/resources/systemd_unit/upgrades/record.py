@@ -3,6 +3,9 @@
 The record thus changes without a majority, reaches a replica no later than the writes of the migration, and stays with
 the data through a resync. It is an extended attribute of each mount point, which only root can read and write. A group
 without one uses a comment in its database.
+
+The unpackaged programs are stored as one entry among the packages, under a name that no package has. An older hasys
+therefore keeps them when it writes the record, and a database needs no second comment.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ import logging
 import os
 import zlib
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -27,7 +31,8 @@ log = logging.getLogger(__name__)
 ATTRIBUTE = "trusted.hasys_packages"
 """Replication carries this name, unlike those below ``trusted.hasys.``. A restore leaves it as it is."""
 _ABSENT = (errno.ENODATA, errno.ENOENT, errno.ENOTSUP)
-MAX_FORMER = 6
+_PROGRAMS = "hasys-unpackaged-programs"
+MAX_PROGRAMS, MAX_FORMER = 12, 6
 """The record shares about 4 KiB with the other attributes of its directory."""
 
 
@@ -59,8 +64,10 @@ class DataRelease:
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class _Stored:
     """The field names are stored."""
+
+    WIRE_NAME = "Record"
 
     uid: str
     """The group. After ``hasys unprotect``, nothing keeps the record current, so a later group must ignore it."""
@@ -69,19 +76,40 @@ class Record:
     packages: Mapping[str, DataVersion] = field(default_factory=dict)
 
 
+@dataclass(frozen=True, slots=True)
+class Record:
+    """What the data of a group has seen."""
+
+    uid: str
+    serial: int = 0
+    packages: Mapping[str, DataVersion] = field(default_factory=dict)
+    programs: Mapping[str, DataRelease] = field(default_factory=dict)
+    entry: DataVersion | None = None
+    """The programs as they were stored. A write of the packages keeps what a later hasys has added there."""
+
+    def complete(self, assumed: Mapping[str, DataVersion]) -> dict[str, DataVersion]:
+        """Return the packages, together with the ``assumed`` ones that the record lacks."""
+        return _omit_programs({**assumed, **self.packages})  # An older hasys copies that entry into its notes.
+
+
 def read(scope: Scope) -> Record:
     """Return the record, which is empty if the data has none. Raises ``OSError``."""
     texts = [_read_attribute(path) for path in scope.mount_points] or [scope.databases[0].read()]
     own = (record for record in map(_decode, filter(None, texts)) if record and record.uid == scope.uid)
-    return max(own, key=lambda record: record.serial, default=Record(scope.uid))
+    stored = max(own, key=lambda record: record.serial, default=_Stored(scope.uid))
+    entry = stored.packages.get(_PROGRAMS)
+    return Record(scope.uid, stored.serial, _omit_programs(stored.packages), _decode_programs(entry), entry)
 
 
-def write(scope: Scope, previous: Record, packages: Mapping[str, DataVersion]) -> None:
+def write(scope: Scope, previous: Record, changed: Record) -> None:
     """Replace the record durably, if it differs. Raises ``OSError``."""
-    if packages == previous.packages:
+    if changed == previous:
         return
-    # ext4 has about 4 KiB for all attributes of a directory.
-    text = base64.b64encode(zlib.compress(dataclass_json.encode(Record(scope.uid, previous.serial + 1, packages))))
+    entry = previous.entry
+    if changed.programs != previous.programs:
+        entry = DataVersion("0", "0", digest=dataclass_json.encode(changed.programs).decode())
+    stored = _Stored(scope.uid, previous.serial + 1, {**changed.packages, **({_PROGRAMS: entry} if entry else {})})
+    text = base64.b64encode(zlib.compress(dataclass_json.encode(stored)))
     if not scope.mount_points:
         scope.databases[0].write(text.decode())
     for path in filter(os.path.ismount, scope.mount_points):
@@ -102,10 +130,22 @@ def _read_attribute(path: str) -> str:
         raise
 
 
-def _decode(text: str) -> Record | None:
+def _decode(text: str) -> _Stored | None:
     try:
-        record: Record = dataclass_json.decode(Record, zlib.decompress(base64.b64decode(text)))
+        record: _Stored = dataclass_json.decode(_Stored, zlib.decompress(base64.b64decode(text)))
     except (ValueError, zlib.error, dataclass_json.DecodeError):
         log.warning("ignoring a damaged record of package versions")
         return None
     return record
+
+
+def _decode_programs(entry: DataVersion | None) -> dict[str, DataRelease]:
+    if entry:
+        with suppress(dataclass_json.DecodeError):
+            return dict(dataclass_json.decode(Mapping[str, DataRelease], entry.digest.encode()))
+        log.warning("ignoring a damaged record of program versions")
+    return {}
+
+
+def _omit_programs(entries: Mapping[str, DataVersion]) -> dict[str, DataVersion]:
+    return {name: entry for name, entry in entries.items() if name != _PROGRAMS}

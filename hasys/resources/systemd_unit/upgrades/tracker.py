@@ -24,6 +24,8 @@ class Gap:
     """It has an entry for each of those packages."""
     accepted: Collection[str] = ()
     """The older packages that an accepted difference lets run. The record stays as it is, for the newer node."""
+    programs: Mapping[str, record.DataRelease] = field(default_factory=dict)
+    """The unpackaged programs in the same record."""
 
     @property
     def too_old(self) -> dict[str, str]:
@@ -85,7 +87,8 @@ class Tracker:
 
     def measure(self) -> Gap:
         """This starts no program for a group without packages."""
-        data = {**notes.read(self._data_dir, self.scope.uid).assumed, **record.read(self.scope).packages}
+        assumed, stored = notes.read(self._data_dir, self.scope.uid).assumed, record.read(self.scope)
+        data = stored.complete(assumed)
         installed = packages.read_installed(data)
         for name, package in installed.items():
             if data[name].awaits(package.version):
@@ -95,7 +98,7 @@ class Tracker:
             for name, needed in Gap(installed, data).too_old.items()
             if accepts_versions(self.scope.group, self.scope.node, name, installed[name].version, needed)
         ]
-        return Gap(installed, data, accepted)
+        return Gap(installed, data, accepted, stored.programs)
 
     def measure_on_standby(self) -> Gap:
         """A Standby whose directories are hidden cannot read the record, so only the comparison confirms its notes."""
@@ -190,9 +193,9 @@ class Tracker:
     @contextmanager
     def _editing(self, own: notes.Notes) -> Iterator[dict[str, DataVersion]]:
         stored = record.read(self.scope)
-        data = {**own.assumed, **stored.packages}
+        data = stored.complete(own.assumed)
         yield data
-        record.write(self.scope, stored, data)
+        record.write(self.scope, stored, replace(stored, packages=data))
         own.assumed = data
 
     def _assume(self, name: str, package: Installed) -> DataVersion:
