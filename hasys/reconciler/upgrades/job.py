@@ -15,13 +15,14 @@ from pathlib import Path
 from hasys.api.schema import differences
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.package_versions import compare_versions
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.host.package_upgrades import PackageUpgrade
 from hasys.reconciler.upgrades import installer, requests
 from hasys.reconciler.upgrades.requests import Outcome, Refusal, Request, Restriction
+from hasys.reconciler.upgrades.texts import list_versions
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.systemd_unit.upgrades import notes, packages
 from hasys.resources.systemd_unit.upgrades.scope import Scope, list_scopes
@@ -106,7 +107,7 @@ class Job:
                 msg(
                     "upgrades.downgrade_allowed",
                     "an operator let older packages run on data that has been used with {packages}",
-                    packages=_list(gap.too_old),
+                    packages=list_versions(gap.too_old),
                 )
             )
         elif gap.too_old and self._may_install(gap):
@@ -119,7 +120,7 @@ class Job:
                     "upgrades.too_old",
                     "the data has been used with {packages}, and {node} has an older version. On {node}, run "
                     "'{command}', or run 'hasys data downgrade {group}' to start the older version anyway",
-                    packages=_list(gap.too_old),
+                    packages=list_versions(gap.too_old),
                     node=self._config.name,
                     command=installer.format_command(gap.too_old),
                     group=group,
@@ -165,7 +166,7 @@ class Job:
                                 "upgrades.unfinished",
                                 "the installation of {packages} is unfinished, so the data may not be migrated; run "
                                 "'dpkg --configure -a' on {node}",
-                                packages=_list({name: package.version}),
+                                packages=list_versions({name: package.version}),
                                 node=self._config.name,
                             )
                         )
@@ -200,7 +201,7 @@ class Job:
         self, name: str, package: Installed, argv: Sequence[str | Path], variables: Mapping[str, str]
     ) -> None:
         options = commands.Options(environment={**installer.environment(), **variables}, capture=False, cwd="/")
-        listed = _list({name: package.version})
+        listed = list_versions({name: package.version})
         if commands.run(argv, timeout=commands.UNTIL_STALLED, check=False, **options).status:
             refusal = requests.refusal_file(self._config, self._request.group)
             replace_file(refusal, _encode_failed_script(name, package), durable=False)
@@ -245,7 +246,7 @@ class Job:
                 msg(
                     "upgrades.in_use",
                     "the Active has {packages}, but another group runs the older version here; upgrade it yourself",
-                    packages=_list({name: versions[name] for name in sorted(in_use)}),
+                    packages=list_versions({name: versions[name] for name in sorted(in_use)}),
                 )
             )
         held = {name for name, package in packages.read_installed(versions).items() if package.is_held}
@@ -258,7 +259,7 @@ class Job:
                     "upgrades.not_followed",
                     "{packages} of the Active could not be installed, or is held back here; see '{command}', or copy "
                     "it with 'hasys doctor diff {group} --fix'",
-                    packages=_list(missing),
+                    packages=list_versions(missing),
                     command=requests.LOG_COMMAND,
                     group=self._request.group,
                 )
@@ -282,7 +283,7 @@ class Job:
                     "upgrades.rejected",
                     "the Active was downgraded to {packages}, but {node} still has the newer version, which migrates "
                     "the data when it starts. To prevent that, run '{command}' on {node} while it is a Standby",
-                    packages=_list(rejected),
+                    packages=list_versions(rejected),
                     node=self._config.name,
                     command=installer.format_command(rejected),
                 )
@@ -334,7 +335,7 @@ class Job:
             self._restore_holds(*held)
         after = packages.read_installed(versions)
         if changed := {name: new.version for name, new in after.items() if new.is_complete and new != before.get(name)}:
-            self.changes.append(msg("upgrades.installed", "installed {packages}", packages=_list(changed)))
+            self.changes.append(msg("upgrades.installed", "installed {packages}", packages=list_versions(changed)))
             with notes.editing(self._config.data_dir, self._uid) as own:
                 upgraded = {
                     name: new for name, new in changed.items() if name in before and new != before[name].version
@@ -401,11 +402,6 @@ def _encode_refusal(gap: Gap) -> bytes:
 
 def _encode_failed_script(name: str, package: Installed) -> bytes:
     return dataclass_json.encode(Refusal({name: package.version}, {}))
-
-
-def _list(versions: Mapping[str, str]) -> str:
-    names = [f"{name} {version}" for name, version in versions.items()]
-    return join_texts(", ", [*names[:4], *["..."] * (len(names) > 4)])
 
 
 def main() -> int:

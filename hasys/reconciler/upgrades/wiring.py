@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.reconciler.components import Components
 from hasys.reconciler.upgrades.follower import PackageFollower
-from hasys.reconciler.upgrades.program_gate import ProgramGate
+from hasys.reconciler.upgrades.gate import PackageGate
 from hasys.resources.kind_registration import START_GATE
 from hasys.util import systemd
 
@@ -12,7 +12,7 @@ from hasys.util import systemd
 def start_package_services(agent: Components) -> None:
     """Start them once. Their jobs need systemd."""
     if systemd.is_running() and agent.services.get(START_GATE) is None:
-        gate = ProgramGate(agent.config, agent.cache, agent.reporter.record_event, services=agent.services)
+        gate = PackageGate(agent.config, agent.cache, agent.reporter.record_event, services=agent.services)
         agent.services[START_GATE] = gate
         agent.start(gate)
         agent.start(PackageFollower(agent.config, agent.cache, gate))

@@ -24,8 +24,8 @@ from hasys.comparison.machine import Machine
 from hasys.comparison.software.releases import read_release
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
-from hasys.reconciler.upgrades import program_gate, programs, requests
-from hasys.reconciler.upgrades.program_gate import ProgramGate
+from hasys.reconciler.upgrades import programs, requests
+from hasys.reconciler.upgrades.gate import PackageGate
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices, PreprovisionedDriver
@@ -47,12 +47,13 @@ class Data:
 
     def __init__(self) -> None:
         self.attribute, self.restore, self.is_readable = b"", "", True
-        self.units = {"web": UNIT}
+        self.units, self.reads = {"web": UNIT}, 0
         self.group = pb.Group(metadata=pb.Metadata(name="app"))
         self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
         self.group.status.phase = "Running"
 
     def read(self, _: str) -> str:
+        self.reads += 1
         if not self.is_readable:
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         return self.attribute.decode()
@@ -74,11 +75,11 @@ class Server:
         self.restart_agent()
 
     def restart_agent(self) -> None:
-        self.gate = ProgramGate(
+        self.gate = PackageGate(
             self.config,
             self.cache,
             lambda reason, *_: self.events.append(reason),
-            str(self.root),
+            root=str(self.root),
             services=self.services,
         )
 
@@ -141,8 +142,8 @@ class Server:
 
     async def poll(self) -> None:
         """Take one look at the programs, as the Active does."""
-        async with (stay := self.gate._stays["app"]).lock:
-            await self.gate._observe(self.scope, stay)
+        async with (poll := self.gate._starts["app"].poll).lock:
+            await poll.observe(self.scope)
 
     def read_record(self) -> Mapping[str, DataRelease]:
         return record.read(self.scope).programs
@@ -207,8 +208,8 @@ def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Server, Serve
     monkeypatch.setattr(os.path, "ismount", lambda _: True)
     monkeypatch.setattr(programs, "read_stamp", lambda _: data)
     monkeypatch.setattr(packages, "read_installed", lambda _: {})
-    for name in ("POLL_SECONDS", "IDLE_SECONDS", "REPAIR_POLL_SECONDS"):
-        monkeypatch.setattr(program_gate, name, 0.01)
+    for name in ("poll.POLL_SECONDS", "gate.IDLE_SECONDS", "gate.REPAIR_POLL_SECONDS"):
+        monkeypatch.setattr(f"hasys.reconciler.upgrades.{name}", 0.01)
     for name in ("RECORD_WAIT_SECONDS", "STARTED_RECORD_WAIT_SECONDS"):
         monkeypatch.setattr(f"hasys.reconciler.upgrades.gate.{name}", 0.0)
     return Server(tmp_path, "n1", data), Server(tmp_path, "n2", data)
@@ -577,6 +578,52 @@ async def test_interrupted_installation_ends_before_its_mixture_is_recorded(outd
     supplier.is_interrupted = True
     assert await outdated.may_start()
     assert (supplier.calls, outdated.read_record()) == ([{}], before)
+
+
+async def test_poll_does_not_record_a_mixture_before_the_start(outdated: Server) -> None:
+    outdated.data.units["proxy"] = "proxy.service"
+    supplier = Supplier(outdated, "2.0")
+    outdated.gate.watch(outdated.assign(), lambda _: None)
+    outdated.launch("proxy")
+    for supplier.is_interrupted in (False, True):
+        assert bool(outdated.gate._find_polled("app", outdated.gate._starts["app"])) != supplier.is_interrupted
+
+
+async def test_unit_shows_progress_while_another_one_installs(outdated: Server) -> None:
+    outdated.gate.watch(driver := outdated.assign(), lambda _: None)
+    Supplier(outdated, "2.0")
+    async with anyio.create_task_group() as tasks, outdated.gate._starts["app"].poll.lock:
+        tasks.start_soon(outdated.gate.admit, driver)
+        await until(lambda: bool(driver.condition.progress))
+
+
+async def test_start_reads_the_record_once_to_compare_and_once_to_change_it(pair: tuple[Server, Server]) -> None:
+    n1, n2 = pair
+    assert (await n1.may_start(), n1.data.reads) == (True, 1)
+    async with n1.running():
+        await n1.upgrade("2.0")
+    n1.data.reads = 0
+    assert (await n2.may_start(), n1.data.reads) == (False, 1)
+    assert (await n1.may_start(), n1.data.reads) == (True, 3)
+
+
+def test_record_forgets_a_program_only_after_the_group_has_run_without_it(pair: tuple[Server, Server]) -> None:
+    (n1 := pair[0]).update()
+    tracker, seconds = programs.ProgramTracker(n1.config.data_dir, Machine(str(n1.root))), programs.UNUSED_SECONDS + 1
+    for step, found in enumerate(([UNIT], [], None, [], [UNIT], [])):
+        assert UNIT in tracker.observe(n1.scope, found, step * seconds, is_running=True)[0]
+    assert not tracker.observe(n1.scope, [], 6 * seconds, is_running=True)[0]
+
+
+def test_releases_that_follow_each_other_at_once_do_not_displace_a_real_one(pair: tuple[Server, Server]) -> None:
+    (n1 := pair[0]).update()
+    tracker = programs.ProgramTracker(n1.config.data_dir, Machine(str(n1.root)))
+    for size in range(1, 20):
+        n1.install("x" * size)
+        tracker.observe(n1.scope, [UNIT], size * 0.25, is_running=True)
+        if size == 1:
+            real = tracker.installed[UNIT]
+    assert n1.read_record()[UNIT].forbids(real)
 
 
 async def test_only_the_active_knows_the_programs_of_the_record(pair: tuple[Server, Server]) -> None:
