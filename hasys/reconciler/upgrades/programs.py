@@ -51,7 +51,8 @@ class ProgramTracker:
         valid = {name: release for name, release in data.items() if not self._was_restored(name, release, restore)}
         # The next observation follows a downgrade of the release that has run here.
         valid = {name: release for name, release in valid.items() if self.installed.get(name) != release.version}
-        return _compare(scope, valid, self._read_installed(scope, valid))[0]
+        # The machine keeps only the digests of its last pass, so this one reads every program.
+        return _compare(scope, valid, self._read_installed(scope, data))[0]
 
     def compare_with_peer(self, scope: Scope) -> Refusal:
         """Stand in for a record that cannot be read, with what the comparison knows about the former Active."""

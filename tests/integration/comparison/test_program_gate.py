@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import anyio
 import pytest
@@ -21,6 +22,7 @@ from anyio import to_thread
 from hasys.api.schema import differences, kinds
 from hasys.api.server.difference_updates import set_acceptances, update_differences
 from hasys.comparison.machine import Machine
+from hasys.comparison.software.digests import hash_file
 from hasys.comparison.software.releases import read_release
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
@@ -605,6 +607,20 @@ async def test_start_reads_the_record_once_to_compare_and_once_to_change_it(pair
     n1.data.reads = 0
     assert (await n2.may_start(), n1.data.reads) == (False, 1)
     assert (await n1.may_start(), n1.data.reads) == (True, 3)
+
+
+async def test_compiled_program_is_hashed_once_for_all_units(
+    pair: tuple[Server, Server], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for server in pair:
+        server.install("compiled")
+    async with pair[0].running():
+        pass
+    monkeypatch.setattr("hasys.comparison.machine.is_settled", lambda _: True)
+    monkeypatch.setattr("hasys.comparison.software.releases.hash_file", counted := Mock(wraps=hash_file))
+    assert await pair[1].may_start()
+    await pair[1].gate.admit(pair[1].driver)
+    assert counted.call_count == 1
 
 
 def test_record_forgets_a_program_only_after_the_group_has_run_without_it(pair: tuple[Server, Server]) -> None:
