@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hasys.comparison.packages import hash_file
-from hasys.features.protect.steps.preparation.blueprint import Package, Software, list_names
+from hasys.features.protect.steps.preparation.blueprint import Blueprint, Package, list_names
 from hasys.features.protect.steps.preparation.inventory import DPKG_DIR, read_stanzas
 from hasys.features.protect.steps.preparation.package_units import MARKER_VARIABLE, quiet_environment
 from hasys.model.coded_messages import msg
@@ -147,9 +147,15 @@ def wait_for_lock(on_progress: Callable[[str], None]) -> None:
             raise Refused(reason)
 
 
-def install(packages: Sequence[Package], new: Collection[str], software: Software, directory: Path) -> bool:
+def install(
+    packages: Sequence[Package],
+    new: Collection[str],
+    blueprint: Blueprint,
+    directory: Path,
+    on_progress: Callable[[str], None],
+) -> bool:
     """Install the archives in ``directory``, and return whether that has succeeded. The output goes to the log."""
-    search_path = f"{directory}:{_SEARCH_PATH}"
+    software, search_path = blueprint.software, f"{directory}:{_SEARCH_PATH}"
     for program in ("useradd", "groupadd", "adduser", "addgroup"):
         replace_file(directory / program, _ACCOUNT_WRAPPER.encode(), 0o700, durable=False)
 
@@ -167,10 +173,21 @@ def install(packages: Sequence[Package], new: Collection[str], software: Softwar
         archives = (str(directory / archive_name(package)) for package in packages)
         settings = (f"-oDPkg::Path={search_path}", "-oDpkg::Use-Pty=false", "-oAPT::Sandbox::User=root")
         command = (*_INSTALL, *options, *settings, *archives)
-        # Passwords are never copied, and a package that has a user name may insist on one. The defaults are complete.
-        resets = "".join(f"RESET {question}\n" for question in re.findall(r"(?m)^\S+ (\S+) string ", answers))
-        if not (run(*command) or (resets and run("debconf-communicate", stdin=resets.encode()) and run(*command))):
-            return False
+        if not run(*command):
+            # Passwords are never copied, and a package with a user name may insist on one. The defaults are complete.
+            if not (texts := re.findall(r"(?m)^(\S+) (\S+) string ", answers)):
+                return False
+            on_progress(
+                msg(
+                    "preparation.answers_dropped",
+                    "apt has failed with the debconf answers of the Active; trying again with the default text answers "
+                    "for {names}; 'debconf-show PACKAGE' lists a package's answers on each node",
+                    names=", ".join(sorted({owner for owner, _ in texts})),
+                )
+            )
+            resets = "".join(f"RESET {question}\n" for _, question in texts)
+            if not (run("debconf-communicate", stdin=resets.encode()) and run(*command)):
+                return False
     # Only what another package depends on becomes automatic, because 'apt autoremove' would take away the rest.
     depended_on = {choices[0].partition(" ")[0] for item in packages for choices in item.depends if len(choices) == 1}
     automatic = {item.name for item in packages if item.is_automatic and item.name in new} - set(software.used)

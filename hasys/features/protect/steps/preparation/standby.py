@@ -334,7 +334,7 @@ class Preparation:
             if not gap.packages:
                 return
             if uses_apt():
-                is_installed = apt.install(gap.packages, gap.new_packages, blueprint.software, self._archives)
+                is_installed = apt.install(gap.packages, gap.new_packages, blueprint, self._archives, self._report)
             else:
                 is_installed = dnf.install(gap.packages)
         finally:
