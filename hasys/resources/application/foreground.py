@@ -66,7 +66,8 @@ class ForegroundService(Service):
                 "application.daemonized",
                 "the process daemonized; use its foreground mode in `run`, or define start, stop and status",
             )
-        detail = best_error_line(output_files.tail(self.log_file, self._log_offset)) if code and code > 0 else ""
+        has_failed = code and code > 0
+        detail = best_error_line(output_files.redacted_tail(self.log_file, self._log_offset)) if has_failed else ""
         return process.describe_exit(code) + (": " + detail if detail else "")
 
     async def stop_gracefully(self) -> str:

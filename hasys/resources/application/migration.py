@@ -199,4 +199,4 @@ class Migrator:
             self._timeout,
             keep_children=cgroup is self._paths.cgroup,
         )
-        return result, output_files.tail(self._service.log_file, offset)
+        return result, output_files.redacted_tail(self._service.log_file, offset)

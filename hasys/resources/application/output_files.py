@@ -19,6 +19,7 @@ from anyio.abc import TaskGroup
 
 from hasys.linux import selinux
 from hasys.model.output_decoding import decode_output
+from hasys.model.secret_patterns import redact_log
 from hasys.util.files import open_regular
 
 RETAINED_BYTES = 64 * 1024
@@ -165,20 +166,25 @@ def file_size(path: Path) -> int:
         return 0
 
 
-def tail(path: Path, offset: int = 0) -> str:
-    """Return at most the last :data:`TAIL_BYTES` of the file as text, or "" if the file does not exist.
+def tail(path: Path, offset: int = 0, limit: int = TAIL_BYTES) -> str:
+    """Return at most the last ``limit`` bytes of the file as text, or "" if the file does not exist.
 
     Data before ``offset`` is left out, unless the file has since been truncated to less than that.
     """
     try:
         with open_regular(path) as f:
             end = f.seek(0, os.SEEK_END)
-            f.seek(max(offset if offset <= end else 0, end - TAIL_BYTES))
-            data = f.read(TAIL_BYTES)
+            f.seek(max(offset if offset <= end else 0, end - limit))
+            data = f.read(limit)
     except OSError:
         return ""
     text = decode_output(data).replace("\ufffd", "").replace("\0", "")
-    return text.encode()[-TAIL_BYTES:].decode("utf-8", "ignore")
+    return text.encode()[-limit:].decode("utf-8", "ignore")
+
+
+def redacted_tail(path: Path, offset: int = 0) -> str:
+    """Return :func:`tail` without secrets. More is read, because the cut could separate a secret from its name."""
+    return redact_log(tail(path, offset, 2 * TAIL_BYTES)).encode()[-TAIL_BYTES:].decode("utf-8", "ignore")
 
 
 def last_line(path: Path) -> str:

@@ -349,8 +349,8 @@ class ScriptedService(Service):
         )
         if result.code == 0:
             return None
-        text = output_files.tail(self.log_file, offset)
-        detail = best_error_line(text) if result.code is not None else ""
+        text = output_files.tail(self.log_file, offset)  # Redaction would hide the state in "passenger: starting".
+        detail = best_error_line(output_files.redacted_tail(self.log_file, offset)) if result.code is not None else ""
         cause = msg("application.script_failed", "{script} script: {cause}", script=name, cause=result.describe(detail))
         is_starting = name == "status" and is_temporarily_not_ready(script.command, result.code, text)
         return _ScriptFailure(cause, result.code, is_starting)

@@ -172,9 +172,9 @@ class Service(ABC):
         """Return what a fence must undo besides the processes."""
         return ()
 
-    def redact(self, output: str) -> str:
+    def read_output(self) -> str:
         """Return the end of the service's output as the status may show it."""
-        return output
+        return output_files.redacted_tail(self.log_file)
 
     def can_take_over(self, previous: Service) -> bool:
         """Return whether this service can continue with the processes of ``previous``."""

@@ -224,7 +224,7 @@ class SupervisedDriver(Driver):
                 return
             ran_for = max(0.0, anyio.current_time() - self._service.started_at)
             delay = self._policy.record_failure(ran_for)
-            output_tail = self._service.redact(output_files.tail(self._service.log_file))
+            output_tail = self._service.read_output()
             if delay is None:
                 message = self._policy.describe_giving_up(result.cause)
                 self.set_state(State.FAILED, message, exit_code=result.code, output=output_tail)

@@ -19,7 +19,7 @@ from hasys.model.errors import HasysError
 from hasys.ocf.environment import action_timeout, monitor_interval
 from hasys.ocf.exit_codes import DEGRADED_CODES, ExitCode, Severity, severity_of
 from hasys.ocf.parameters import can_reload
-from hasys.resources.application import process
+from hasys.resources.application import output_files, process
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS, Process
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
@@ -92,8 +92,8 @@ class OcfService(Service):
             return (stop,)
         return stop, MountTarget(mount.device, mount.point, disk.number, disk.seq)
 
-    def redact(self, output: str) -> str:
-        return self.runner.redact(output)
+    def read_output(self) -> str:
+        return self.runner.redact(output_files.tail(self.log_file))
 
     # ------------------------------------------------------------ adoption
     async def adopt(self) -> bool:

@@ -71,6 +71,14 @@ def test_tail_is_bounded_in_bytes_for_any_output(tmp_path: Path) -> None:
     assert output_files.tail(tmp_path / "none") == ""
 
 
+@pytest.mark.parametrize("filler", ["x", "\a"])
+def test_redacted_tail_is_bounded_and_hides_a_secret_whose_name_is_cut_off(tmp_path: Path, filler: str) -> None:
+    (tmp_path / "log").write_text("password=" + "hunter2 ".ljust(output_files.TAIL_BYTES, filler))
+    tail = output_files.redacted_tail(tmp_path / "log")
+    assert "nter2" not in tail
+    assert len(tail.encode()) == output_files.TAIL_BYTES
+
+
 def test_tail_in_euc_kr_is_readable(tmp_path: Path) -> None:
     (tmp_path / "log").write_text("시작 실패: 허가 거부", "euc_kr")
     assert output_files.tail(tmp_path / "log") == "시작 실패: 허가 거부"

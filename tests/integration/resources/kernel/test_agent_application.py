@@ -174,6 +174,20 @@ async def test_program_fails_with_exit_code_and_output_after_last_retry(harness:
     assert condition.output == "no disk\n" * 3
 
 
+@pytest.mark.parametrize("is_scripted", [False, True])
+async def test_secret_in_the_output_reaches_no_condition_or_event(
+    harness: ApplicationHarness, is_scripted: bool
+) -> None:
+    spec = harness.shell_spec("echo login failed: password=hunter2; exit 3")
+    if is_scripted:
+        start, stop, status = (pb.Script(command=words) for words in (spec.run.command, ["true"], ["false"]))
+        spec = pb.ApplicationSpec(start=start, stop=stop, status=status, restart=spec.restart)
+    app = harness.new_agent(spec)
+    await app.driver.run()
+    assert "login failed: password=(hidden)" in app.driver.condition.message
+    assert "hunter2" not in f"{app.driver.condition} {app.events}"
+
+
 async def test_daemonizing_program_gets_advice_to_use_foreground_mode(harness: ApplicationHarness) -> None:
     app = harness.new_agent(harness.shell_spec("sleep 60 & exit 0"))
     await app.driver.run()
