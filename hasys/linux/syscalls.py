@@ -11,7 +11,7 @@ P_PIDFD = 3
 """The ID type for waitid(2)."""
 LOWEST_PRIORITY = 19
 """The nice value for work that should run only when the CPU is otherwise idle, such as a drill."""
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN, _PIDFD_GETFD = 424, 434, 438
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
 """These system call numbers are the same on every architecture."""
 _MFD_CLOEXEC = 1
 _SETSID = "/usr/bin/setsid"
@@ -23,11 +23,6 @@ def pidfd_open(pid: int) -> int:
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
     return call_libc("syscall", _PIDFD_OPEN, pid, 0)
-
-
-def pidfd_getfd(pidfd: int, descriptor: int) -> int:
-    """Return a duplicate of a descriptor of another process."""
-    return call_libc("syscall", _PIDFD_GETFD, pidfd, descriptor, 0)
 
 
 def pidfd_send_signal(pidfd: int, signum: int) -> None:

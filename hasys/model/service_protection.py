@@ -27,8 +27,6 @@ class Listener:
     """``tcp`` or ``udp``."""
     port: int
     host: str
-    replies_from_own_address: bool = False
-    """Whether this UDP socket ignores the destination of a request, so that the kernel picks the reply's source."""
 
     @property
     def is_loopback(self) -> bool:

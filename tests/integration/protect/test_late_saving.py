@@ -98,7 +98,7 @@ def test_data_that_was_last_saved_at_the_stop(data: Path) -> None:
 )
 def test_shared_memory_in_front_of_a_database(monkeypatch, program, host, neighbor, mebibytes, warns) -> None:
     def inspect(pids) -> ProcessFacts:
-        return ProcessFacts(names=[program], sockets={1: (0, 0)}) if pids else ProcessFacts(names=[neighbor])
+        return ProcessFacts(names=[program], sockets={1}) if pids else ProcessFacts(names=[neighbor])
 
     monkeypatch.setattr(risky_settings, "inspect_processes", inspect)
     monkeypatch.setattr(

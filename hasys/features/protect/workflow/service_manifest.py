@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from hasys.features.protect.workflow.unit_checks import ask_database, choose_check
-from hasys.model.service_protection import BOOT_UNITS_LABEL, Listener, ServiceProfile, UnitProfile
+from hasys.model.service_protection import BOOT_UNITS_LABEL, ServiceProfile, UnitProfile
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
 
 DEFAULT_TIMEOUT_SECONDS = 90
@@ -53,12 +53,9 @@ def default_group_name(unit: str) -> str:
 
 
 def udp_ports_without_reply_address(profile: ServiceProfile) -> list[int]:
-    return sorted({item.port for item in _list_wildcard_udp_sockets(profile) if item.replies_from_own_address})
-
-
-def _list_wildcard_udp_sockets(profile: ServiceProfile) -> list[Listener]:
+    """Return the ports of the wildcard UDP sockets, whose replies may come from any address of the node."""
     listeners = (*profile.listeners, *(listener for part in profile.parts for listener in part.listeners))
-    return [listener for listener in listeners if listener.protocol == "udp" and listener.is_wildcard]
+    return sorted({listener.port for listener in listeners if listener.protocol == "udp" and listener.is_wildcard})
 
 
 def can_route_replies(addresses: GroupAddresses) -> bool:
@@ -220,7 +217,7 @@ def _network(profile: ServiceProfile, group: str, nodes: Sequence[str], addresse
     for site, address in addresses.site_addresses.items():
         if site_nodes := [node for node in addresses.nodes_at(site) if node in nodes]:
             yield "VirtualIP", f"{group}-ip-{site}", {"address": str(address), "nodes": site_nodes}
-    if (ports := sorted({item.port for item in _list_wildcard_udp_sockets(profile)})) and can_route_replies(addresses):
+    if (ports := udp_ports_without_reply_address(profile)) and can_route_replies(addresses):
         table = _routing_table(addresses)
         run = ["sh", "-c", _ROUTE_REPLIES, str(addresses.address.ip), table, *map(str, ports)]
         undo = ["sh", "-c", _UNROUTE_REPLIES, table]

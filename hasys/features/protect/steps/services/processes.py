@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import os
-import socket
 import stat
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from contextlib import ExitStack, suppress
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field, fields
-from ipaddress import ip_address
 from pathlib import Path
 
-from hasys.linux import procfs, syscalls
+from hasys.linux import procfs
 from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
@@ -19,7 +17,6 @@ from hasys.resources.application.cgroup import find_mount
 
 PIDS_PROPERTY = "OfferedPIDs"
 """Lists the processes in the status of a unit that is yet to be generated."""
-_IP_PKTINFO = 8
 _DELETED = " (deleted)"
 
 
@@ -35,8 +32,8 @@ class ProcessFacts:
     written_files: set[str] = field(default_factory=set)
     uids: set[int] = field(default_factory=set)
     gids: set[int] = field(default_factory=set)
-    sockets: dict[int, tuple[int, int]] = field(default_factory=dict)
-    """A process ID and a descriptor for the inode of each socket."""
+    sockets: set[int] = field(default_factory=set)
+    """The inodes of the sockets."""
 
 
 def list_unit_processes(status: UnitStatus) -> list[int]:
@@ -82,15 +79,15 @@ def _inspect_process(pid: int, facts: ProcessFacts) -> None:
             facts.libraries.add(path.removesuffix(_DELETED))
         elif path.startswith("/") and permissions == "rw-s" and not path.endswith(_DELETED):
             facts.written_files.add(path)
-    for descriptor, target, is_writable in _read_descriptors(pid):
+    for target, is_writable in _read_descriptors(pid):
         if target.startswith("socket:["):
-            facts.sockets[int(target.removeprefix("socket:[")[:-1])] = pid, descriptor
+            facts.sockets.add(int(target.removeprefix("socket:[")[:-1]))
         elif is_writable:
             facts.written_files.add(target)
 
 
-def _read_descriptors(pid: int) -> Iterator[tuple[int, str, bool]]:
-    """Yield each descriptor of a process, its target, and whether it writes to a file that still has a name.
+def _read_descriptors(pid: int) -> Iterator[tuple[str, bool]]:
+    """Yield the target of each descriptor of a process, and whether it writes to a file that still has a name.
 
     The files themselves are not accessed, because one may be on a file system that hangs.
     """
@@ -98,7 +95,7 @@ def _read_descriptors(pid: int) -> Iterator[tuple[int, str, bool]]:
         with suppress(FileNotFoundError):
             target = os.readlink(link)
             is_file = target.startswith("/") and not target.endswith(_DELETED)
-            yield int(link.name), target, is_file and bool(link.lstat().st_mode & stat.S_IWUSR)
+            yield target, is_file and bool(link.lstat().st_mode & stat.S_IWUSR)
 
 
 def list_written_files(excluded_pids: Collection[int]) -> Iterator[tuple[str, str]]:
@@ -108,10 +105,10 @@ def list_written_files(excluded_pids: Collection[int]) -> Iterator[tuple[str, st
             name = procfs.read_value(f"/proc/{pid}/comm")
             # The paths of a container, such as its /var/lib/mysql, are not those of this machine.
             if os.readlink(f"/proc/{pid}/root") != "/" or os.path.samefile(f"/proc/{pid}/root", "/"):
-                yield from ((name, target) for _, target, is_writable in _read_descriptors(pid) if is_writable)
+                yield from ((name, target) for target, is_writable in _read_descriptors(pid) if is_writable)
 
 
-def find_listeners(sockets: Mapping[int, tuple[int, int]]) -> tuple[Listener, ...]:
+def find_listeners(sockets: Collection[int]) -> tuple[Listener, ...]:
     """Return those of the sockets that wait for clients.
 
     A UDP socket on an ephemeral port is left out, because programs open such sockets for their own requests.
@@ -120,21 +117,5 @@ def find_listeners(sockets: Mapping[int, tuple[int, int]]) -> tuple[Listener, ..
     listeners = set()
     for protocol, host, port, inode in read_listening_sockets():
         if inode in sockets and (protocol == "tcp" or not low <= port <= high):
-            is_ambiguous = protocol == "udp" and ip_address(host).is_unspecified
-            listeners.add(Listener(protocol, port, host, is_ambiguous and _ignores_destination(*sockets[inode])))
+            listeners.add(Listener(protocol, port, host))
     return tuple(sorted(listeners))
-
-
-def _ignores_destination(pid: int, descriptor: int) -> bool:
-    """Return whether a UDP socket is known not to request the destination address of the IPv4 datagrams."""
-    with suppress(OSError), ExitStack() as stack:
-        pidfd = syscalls.pidfd_open(pid)
-        stack.callback(os.close, pidfd)
-        duplicate = stack.enter_context(socket.socket(fileno=syscalls.pidfd_getfd(pidfd, descriptor)))
-        if duplicate.family == socket.AF_INET6 and (
-            duplicate.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
-            or duplicate.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO)
-        ):
-            return False
-        return not duplicate.getsockopt(socket.IPPROTO_IP, _IP_PKTINFO)
-    return False

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import subprocess
+from dataclasses import replace
 from ipaddress import ip_interface
 
 import pytest
 
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import ref_of
+from hasys.features.protect.workflow import service_manifest
 from hasys.features.protect.workflow.protect import load_manifest
 from hasys.features.protect.workflow.service_manifest import default_group_name, render_manifest
 from hasys.features.protect.workflow.unprotect import describe_group, find_holder
@@ -201,3 +203,8 @@ def test_worker_is_repeated_only_if_systemd_would_repeat_it(setting: str, retrie
     assert unit.spec.on_success == (unit.spec.Repeat if retries == 99 else unit.spec.GiveUp)
     fill_defaults(spec := unit.spec)
     assert (spec.unit, spec.on_start_failure, spec.restart.retries) == ("import.service", pb.Continue, retries)
+
+
+def test_every_wildcard_udp_socket_may_reply_from_another_address() -> None:
+    listeners = (*PROFILE.listeners, Listener("udp", 123, "192.0.2.120"))
+    assert service_manifest.udp_ports_without_reply_address(replace(PROFILE, listeners=listeners)) == [53]
