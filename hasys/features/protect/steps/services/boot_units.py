@@ -54,8 +54,8 @@ def find_wrappers(status: UnitStatus) -> list[UnitStatus]:
 def find_boot_units(status: UnitStatus) -> tuple[str, ...]:
     """Return those of a service, its socket units and its wrappers that are enabled.
 
-    An instance that only a generator enables is left out. Its template's wrapper alone therefore means that the wrapper
-    starts it.
+    An instance that only a generator enables is left out. Its template's wrapper comes alone or before the instance if
+    the wrapper starts it even after ``systemctl disable``.
     """
     unit, wrappers = status["Id"], [wrapper["Id"] for wrapper in find_wrappers(status)]
     state = _read_boot_state(unit)
@@ -63,8 +63,8 @@ def find_boot_units(status: UnitStatus) -> tuple[str, ...]:
     if not is_enabled and name_template_wrapper(unit) not in list_starters(status):
         wrappers = [name for name in wrappers if name != name_template_wrapper(unit)]
     sockets = (name for name in status.get_list("TriggeredBy") if name.endswith(".socket"))
-    others = (name for name in (*sockets, *wrappers) if _read_boot_state(name).startswith("enabled"))
-    return (*[unit] * is_enabled, *others)
+    others = [name for name in (*sockets, *wrappers) if _read_boot_state(name).startswith("enabled")]
+    return (*others, *[unit] * is_enabled) if list_generated_wrappers(unit) else (*[unit] * is_enabled, *others)
 
 
 def list_starters(status: UnitStatus) -> set[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import takewhile
 from pathlib import Path
 
 from hasys.features.protect.steps.services.boot_units import (
@@ -47,7 +48,7 @@ def take_over(request: Takeover) -> None:
     starters = list_starters(show_unit(request.unit))
     # A generator adds the instance to its wrapper only after this node has received the configuration.
     wrapper = name_template_wrapper(request.unit)
-    is_generated = wrapper in request.boot_units and request.unit not in request.boot_units
+    is_generated = wrapper in takewhile(lambda name: name != request.unit, request.boot_units)
     if is_generated and show_unit(wrapper)["LoadState"] == "loaded":
         starters.add(wrapper)
     if wrappers := sorted(starters.intersection(request.boot_units)):

@@ -72,9 +72,14 @@ def test_unprotect_enables_exactly_what_was_enabled(machine: Systemd, enabled: s
     assert machine.enabled == enabled
 
 
-def test_wrapper_is_disabled_on_a_node_that_has_yet_to_get_the_configuration(machine: Systemd) -> None:
+@pytest.mark.parametrize("enabled", [{WRAPPER}, {UNIT, WRAPPER}])
+def test_wrapper_is_disabled_on_a_node_that_has_yet_to_get_the_configuration(
+    machine: Systemd, enabled: set[str]
+) -> None:
     machine.generate(UNIT)
+    machine.enabled = set(enabled)
     recorded = boot_units.find_boot_units(machine.show(UNIT))
+    machine.enabled = {WRAPPER}
     (machine.links / UNIT).unlink()
     takeover.take_over(Takeover(UNIT, boot_units=recorded))
     assert not machine.enabled
