@@ -62,7 +62,7 @@ class BuiltInFiles:
                 files = (*configuration, *sasl.list_databases(machine, settings))
                 keys |= {f"file:{path}": True for path in files}
                 keys |= {f"package:{item}": needs for item, needs in sasl.PACKAGES.items() if item in packages.packages}
-                if is_running and (realm := sasl.find_host_realm(machine, server, settings)):
+                for realm in sasl.list_possible_host_realms(machine, server, settings) if is_running else ():
                     keys[f"{REALM_KEY}{server.name}/{realm}"] = True
         return keys
 

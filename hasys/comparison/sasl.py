@@ -24,6 +24,8 @@ SETTING = re.compile(r"sasl|servername|hostname|pwcheck_method", re.IGNORECASE)
 """The lines of configuration that this module interprets."""
 
 _MAX_DATABASE_BYTES = 64 << 20
+_MAX_OTHER_REALMS = 50
+"""Each realm becomes a key, and a mail server can have one for each of its domains."""
 _HASH_MAGIC, _HASH_PAGES, _PAGE_HEADER_BYTES = 0x061561, (2, 13), 26
 _USER_KEY = re.compile(rb"\0([^\0]{1,255})\0(?:userPassword|cmusaslsecret)")
 _PATH_SETTING = re.compile(r"^(?:sasl_)?sasldb_path: ?(/\S+)", re.MULTILINE)
@@ -31,7 +33,7 @@ _NEVER = "(?!)"
 
 
 class Server(NamedTuple):
-    """A kind of server. The last two fields are patterns for its settings and its command line."""
+    """A kind of server. ``uses_sasl`` and ``ignores_host_name`` are patterns for its settings and its command line."""
 
     name: str
     package: str
@@ -78,12 +80,17 @@ def has_users(machine: Machine, settings: str) -> bool:
     return any(list_databases(machine, settings, jail) for jail in {server.jail for server in _SERVERS})
 
 
-def find_host_realm(machine: Machine, server: Server, settings: str) -> str:
-    """Return the realm of users whom the server finds only because of this machine's name, or ""."""
+def list_possible_host_realms(machine: Machine, server: Server, settings: str) -> list[str]:
+    """Return the realms of the users, if the server's own realm is the name of the host on which it runs.
+
+    Any of them may name another node. Only that node can tell, because a host name need not be the node's name.
+    """
     if _has_setting(server.ignores_host_name, settings):
-        return ""
-    realms = (realm for path in list_databases(machine, settings, server.jail) for realm in _read_realms(machine, path))
-    return min(filter(is_host_name, realms), key=lambda realm: (realm != socket.gethostname(), realm), default="")
+        return []
+    realms = {realm for path in list_databases(machine, settings, server.jail) for realm in _read_realms(machine, path)}
+    own, domain = sorted(filter(is_host_name, realms)), socket.gethostname().partition(".")[2]
+    others = sorted(realms.difference(own), key=lambda realm: (realm.partition(".")[2] != domain, realm))
+    return own[:1] + others[:_MAX_OTHER_REALMS]
 
 
 def is_host_name(realm: str) -> bool:

@@ -104,6 +104,9 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
 
 def assess(key: str, active: NodeFact, standby: NodeFact, group: str = "GROUP") -> Assessment | None:
     """Describe how the Standby differs from the Active in one dependency, or return None if it does not."""
+    if key.startswith(sasl_realm.REALM_KEY):
+        # The key is stored only if it names some node. That may be a third one, and then logins fail on both of these.
+        return Assessment(sasl_realm.describe_host_realm(key), is_breaking=True)
     if are_equivalent(key, active.attributes, standby.attributes):
         return None
     kind, _, name = key.partition(":")
@@ -120,8 +123,6 @@ def assess(key: str, active: NodeFact, standby: NodeFact, group: str = "GROUP") 
         owner = active if active.attributes else standby
         is_breaking = bool(owner["group_has_jobs"]) or not standby.attributes
         return Assessment(coverage_advice.describe_outside_job(group, name, owner.node), is_breaking)
-    if kind == "realm":
-        return Assessment(sasl_realm.describe_host_realm(key), is_breaking=active["value"] == "own")
     if kind == "job":
         return _assess_job(group, active, standby)
     if not standby.attributes:

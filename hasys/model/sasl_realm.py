@@ -20,7 +20,7 @@ def describe_host_realm(key: str) -> str:
     server, _, realm = key.removeprefix(REALM_KEY).partition("/")
     problem = msg(
         "sasl.realm_is_host_name",
-        "the SASL users of {name} have the host name {realm} as their realm, so they could not log in on another node",
+        "the SASL users of {name} have the host name {realm} as their realm, so they can log in only on that host",
         name=server,
         realm=realm,
     )
@@ -28,8 +28,8 @@ def describe_host_realm(key: str) -> str:
         setting, place = _SETTINGS[server]
         fix = msg(
             "sasl.set_realm",
-            "add '{setting}' to {place}, which keeps the realm that they have, and from now on create users with "
-            "'saslpasswd2 -c -u {realm} USER'",
+            "where the server runs, add '{setting}' to {place}, which keeps the realm that they have, and reload the "
+            "server; from now on create users with 'saslpasswd2 -c -u {realm} USER'",
             setting=setting.format(realm),
             place=place,
             realm=realm,

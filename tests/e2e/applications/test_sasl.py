@@ -56,8 +56,16 @@ def test_users_log_in_after_a_move(images) -> None:
         setting = f"smtpd_sasl_local_domain = {realm}"
         office.wait_success("n1", f"hasys doctor diff mail -o json | grep -F '{setting}'")
         office.sh("n1", "hasys doctor diff mail --fix --yes; hasys status mail | grep 'not redundant'")
-        office["n1"].run(f"postconf '{setting}'")
-        move("mail", smtp + VIP)
+
+        # The group moves before anyone has followed the advice.
+        office.sh("n1", "hasys switchover mail --to n2 --yes")
+        office.wait_success("n1", f"{smtp}{VIP}; test $? = 67")  # The login is denied.
+        office.wait_success("n2", f"hasys doctor diff mail -o json | grep -F '{setting}'")
+        office.wait_success("n2", f"hasys status mail -o json | grep -F '{setting}'")
+        office.wait_success("n2", "hasys status mail | grep 'not redundant'")
+        office["n2"].run(f"postconf '{setting}'; postfix reload")
+        office.wait_success("n1", smtp + VIP)
+        office.wait_redundant("mail")
 
         # The new user is a difference for Postfix too, whose Active now has the older database.
         protect = "hasys protect slapd --group ldap --address 192.0.2.126 --proof none --yes"

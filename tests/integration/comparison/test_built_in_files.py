@@ -6,13 +6,18 @@ import socket
 import struct
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
+from hasys.api.schema.differences import evaluate
+from hasys.api.server.difference_updates import update_differences
 from hasys.comparison.machine import Machine
 from hasys.comparison.requirements import Requirements
 from hasys.features.protect.steps.services.host_name import check_sasl_realm
 from hasys.model.difference_rules import NodeFact, assess
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
 from tests.integration.comparison.machines import Node, compare, run_process
 from tests.support.messages import has_message
 
@@ -55,6 +60,19 @@ def write_users(node: Node, *users: str, deleted: str = "no:such:user@n1", path:
 
 def find_realms(node: Node, requirements: Requirements) -> list[str]:
     return [key for key in node.collect(requirements).discovered if key.startswith("realm:")]
+
+
+def compare_realms(active: Node, requirements: Requirements, *standbys: Node) -> dict[str, str]:
+    """Return the leader's message about each Standby that a realm makes unfit. Each node has its own host name."""
+    group, reports, keys = pb.Group(status={"assignment": {"node": active.name}}), {}, ()
+    for node in (active, *standbys):
+        with patch.object(socket, "gethostname", return_value=node.name):
+            keys = keys or tuple(find_realms(active, requirements))
+            facts = {key: {"attributes": node.collect(requirements, keys).facts[key].attributes} for key in keys}
+        group.spec.nodes.add(name=node.name)
+        reports[node.name] = api.GroupFacts(facts=facts, discovered=dict.fromkeys(keys, True))
+    update_differences(group, reports)
+    return {item.node: item.message for item in evaluate(group) if item.is_breaking}
 
 
 def test_users_of_a_short_lived_sasl_server_are_compared(nodes: tuple[Node, Node]) -> None:
@@ -120,7 +138,6 @@ def test_truncated_database_does_not_stop_the_comparison(nodes: tuple[Node, Node
 )
 def test_realm_from_the_host_name_is_breaking_until_it_is_set(
     nodes: tuple[Node, Node],
-    monkeypatch: pytest.MonkeyPatch,
     package: str,
     settings: str,
     fix: str,
@@ -133,8 +150,7 @@ def test_realm_from_the_host_name_is_breaking_until_it_is_set(
     requirements = replace(run_process(first), managed_paths=("/etc/app",) if is_replicated else ())
     (key,) = find_realms(first, requirements)
     ours = NodeFact("n1", first.collect(requirements).facts[key].attributes)
-    with monkeypatch.context() as patch:
-        patch.setattr(socket, "gethostname", lambda: "n2")
+    with patch.object(socket, "gethostname", return_value="n2"):
         theirs = NodeFact("n2", second.collect(keys=(key,)).facts[key].attributes)
     difference = assess(key, ours, theirs)
     assert difference.is_breaking
@@ -143,10 +159,36 @@ def test_realm_from_the_host_name_is_breaking_until_it_is_set(
     assert not find_realms(first, requirements)
 
 
+@pytest.mark.parametrize("realm", ["n1", "n1.example.com"])
+def test_realm_of_the_former_active_is_breaking_until_it_is_set(
+    nodes: tuple[Node, Node], tmp_path: Path, realm: str
+) -> None:
+    first, second = nodes
+    standbys = first, Node(tmp_path, "n3", "192.0.2.13")
+    add_child(second, "sasl_server_new", package="cyrus-common")
+    write_users(second, f"alice@{realm}", "bob@a.example")
+    requirements = run_process(second)
+    messages = compare_realms(second, requirements, *standbys)
+    assert messages.keys() == {"n1", "n3"}
+    assert has_message(messages["n1"], "sasl.set_realm", setting=f"servername: {realm}")
+    second.write("/etc/app/app.conf", f"servername: {realm}\n")
+    assert not compare_realms(second, requirements, *standbys)
+
+
+def test_many_mail_domains_neither_hide_a_host_name_nor_use_up_the_keys(nodes: tuple[Node, Node]) -> None:
+    first, second = nodes
+    add_child(second, "sasl_server_new")
+    realms = (*(f"d{number}.example" for number in range(2000)), "n1")
+    write_bytes(second, "/etc/sasldb2", "".join(f"\0u\0{realm}\0userPassword" for realm in realms).encode(), 0o660)
+    requirements = run_process(second)
+    assert has_message(compare_realms(second, requirements, first)["n1"], "sasl.move_users", realm="n1")
+    assert len(find_realms(second, requirements)) < 100
+
+
 def test_protect_refuses_a_realm_from_the_host_name(nodes: tuple[Node, Node]) -> None:
     first, _ = nodes
     add_child(first, "sasl_server_new", package="cyrus-common")
-    write_users(first, "alice@n1")
+    write_users(first, "alice@n1", "bob@office")
     run_process(first)
     first.write("/sys/fs/cgroup/system.slice/app.service/cgroup.procs", "7\n")
     (obstacle,) = check_sasl_realm(Machine(str(first.root)), ["app.service"])
@@ -156,7 +198,7 @@ def test_protect_refuses_a_realm_from_the_host_name(nodes: tuple[Node, Node]) ->
 
 
 def test_server_without_a_setting_needs_users_in_another_realm(nodes: tuple[Node, Node]) -> None:
-    first, _ = nodes
+    first, second = nodes
     add_child(first, "sasl_server_new")
     first.write("/etc/app/app.conf", "sasldb_path: /etc/users.db\n")
     write_users(first, "alice@n1.example.com", path="/etc/users.db")
@@ -164,7 +206,7 @@ def test_server_without_a_setting_needs_users_in_another_realm(nodes: tuple[Node
     requirements = run_process(first)
     assert find_realms(first, requirements) == ["realm:app/n1.example.com"]
     write_users(first, "alice@n10", deleted="alice@n1.example.com", path="/etc/users.db")
-    assert not find_realms(first, requirements)
+    assert not compare_realms(first, requirements, second)
 
 
 def test_leftover_users_of_a_server_that_asks_saslauthd_are_no_obstacle(nodes: tuple[Node, Node]) -> None:

@@ -79,7 +79,8 @@ def check_sasl_realm(machine: Machine, units: Iterable[str], settings: Iterable[
     request = GroupRequest(Requirements(units=tuple(units)))
     with closing(Collector(machine, ())) as collector:
         keys = collector.collect({"": request}, b"")[""].discovered
-    return [describe_host_realm(key) for key in keys if key.startswith(REALM_KEY)]
+    realms = (key for key in keys if key.startswith(REALM_KEY))
+    return [describe_host_realm(key) for key in realms if sasl.is_host_name(key.partition("/")[2])]
 
 
 def check_named_data(unit: str, paths: Iterable[str], settings: Iterable[str], host: str) -> Iterator[str]:
