@@ -218,13 +218,7 @@ def _is_abandoned(version: str, active: NodeFact) -> bool:
 def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
     versions = _contrast_attribute("version", active, standby)
     if active[MINIMUM] and compare_versions(standby["version"], active[MINIMUM]) < 0:
-        message = msg(
-            "difference.too_old",
-            "version {values}; a takeover must install the newer one first, or the service stays down. Accepting "
-            "this lets the older one run",
-            values=versions,
-        )
-        return Assessment(message, is_breaking=True, is_needed=True)
+        return Assessment(_describe_too_old(versions), is_breaking=True, is_needed=True)
     if active[REJECTED] and _is_abandoned(standby["version"], active):
         message = msg(
             "difference.abandoned",
@@ -295,12 +289,16 @@ def _assess_release(active: NodeFact, standby: NodeFact) -> Assessment:
     versions = _contrast_attribute("version", active, standby)
     if is_older_release(active["version"], standby["version"]):
         return Assessment(msg("difference.version", "version {values}", values=versions), is_breaking=False)
-    message = msg(
-        "difference.release",
-        "version {values}; a node with the older one does not start the group. Accepting this lets it run",
+    return Assessment(_describe_too_old(versions), is_breaking=True)
+
+
+def _describe_too_old(versions: str) -> str:
+    return msg(
+        "difference.too_old",
+        "version {values}; a takeover must install the newer one first, or the service stays down. Accepting this lets "
+        "the older one run",
         values=versions,
     )
-    return Assessment(message, is_breaking=True)
 
 
 def _assess_job(group: str, active: NodeFact, standby: NodeFact) -> Assessment:

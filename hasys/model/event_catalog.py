@@ -161,6 +161,11 @@ _REASONS = (
         "or a pin from the Active.",
     ),
     EventReason(
+        "ReleaseCopied", N, "{node} has a copy of the newer software of {group}, for a takeover: {cause}",
+        meaning="The Active was upgraded. A Standby has fetched the new files or packages, and installs them when it "
+        "needs them.",
+    ),
+    EventReason(
         "PackageUpdateFailed", W, "the packages of {group} on {node} need attention: {cause}",
         meaning="A postponed package script has failed, a Standby cannot get the packages of the Active, or an "
         "accepted difference lets an older package run.",

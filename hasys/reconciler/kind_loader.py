@@ -35,6 +35,7 @@ LATE_PACKAGES = (
     "api.schema", "comparison", "config.state", "conversion", "directories", "linux", "model", "monitors", "ocf",
     "reconciler", "resources", "util",
     "features.drills.agent", "features.drills.sandbox",
+    "features.protect.agent",
     "features.migration.adoption", "features.migration.agent", "features.migration.importing",
     "features.backups.agent", "features.backups.mariadb", "features.backups.restic", "features.backups.restore",
 )  # fmt: skip
@@ -58,6 +59,7 @@ _Change = tuple[pb.Object, bool]
 # What the features add to the agent. See hasys.util.features.
 DRILLS: Hook[type[Drills]] = Hook("hasys.features.drills.agent:DrillService")
 RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.features.migration.agent:run_step")
+WIRE_RELEASES: Hook[_Wire] = Hook("hasys.features.protect.agent.supplier:wire")
 WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.features.backups.agent.wiring:wire")
 WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.features.backups.agent.restores.service:wire")
 

@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from hasys.resources.preflight import Preflight
     from hasys.resources.registry import DriverFactory
     from hasys.resources.systemd_unit.systemctl import Systemctl
-    from hasys.resources.systemd_unit.upgrades.record import DataRelease
 
 _Service = TypeVar("_Service")
 
@@ -78,15 +77,12 @@ class StartGate(Protocol):
     def note_programs(self, group: str, names: Collection[str]) -> None:
         """Take note of the unpackaged programs that the comparison has found in a group."""
 
-    def get_programs(self, group: str) -> Mapping[str, DataRelease]:
-        """Return the unpackaged programs in the record as the Active last saw it, or none on a Standby. No I/O."""
-
 
 class ReleaseSupplier(Protocol):
     """Installs releases of unpackaged programs. ``needed`` has the release of the data for each program."""
 
-    async def install(self, group: str, needed: Mapping[str, str]) -> None:
-        """Install the releases, and settle an unfinished installation. It reports its own events and never raises."""
+    async def install(self, group: str, needed: Mapping[str, str]) -> str:
+        """Install the releases, or finish an interrupted installation. Return why that is still unfinished, or ""."""
 
     def has(self, group: str, needed: Mapping[str, str]) -> bool:
         """Return whether it can install the releases. This is cheap."""

@@ -37,19 +37,19 @@ class Offer:
             raise self._not_found()
         self._directory = run_dir / "offers" / name
 
-    def publish(self, readers: Collection[str], description: bytes) -> None:
-        """Create the offer for these nodes, without any files yet."""
+    def publish(self, readers: Collection[str], description: bytes, owners: Mapping[str, int] | None = None) -> None:
+        """Create the offer for these nodes. ``owners`` has its first files, as for :meth:`add_files`."""
         ensure_private_directory(self._directory.parent)
         ensure_private_directory(self._directory)
         terms = {"readers": list(readers), "ends": time.monotonic() + LIFETIME_SECONDS}
-        for name, content in (("description", description), ("files", b"\0"), ("terms", json.dumps(terms).encode())):
+        files = b"\0" + _encode_owners(owners or {})
+        for name, content in (("description", description), ("files", files), ("terms", json.dumps(terms).encode())):
             replace_file(self._directory / name, content, durable=False)
 
     def add_files(self, owners: Mapping[str, int]) -> None:
         """Offer the files at these real paths, each for as long as it has this owner."""
         file = self._directory / "files"
-        records = b"".join(b"%s\0%d\0" % (os.fsencode(path), uid) for path, uid in owners.items())
-        replace_file(file, file.read_bytes() + records, durable=False)
+        replace_file(file, file.read_bytes() + _encode_owners(owners), durable=False)
 
     def withdraw(self) -> None:
         shutil.rmtree(self._directory, ignore_errors=True)
@@ -84,6 +84,10 @@ class Offer:
         return NotFound(
             msg("preparation.no_offer", "the offer {name!r} has ended; run the command again", name=self._name[:80])
         )
+
+
+def _encode_owners(owners: Mapping[str, int]) -> bytes:
+    return b"".join(b"%s\0%d\0" % (os.fsencode(path), uid) for path, uid in owners.items())
 
 
 def _read_range(path: str, uid: int | None, offset: int, length: int) -> bytes | None:

@@ -45,6 +45,7 @@ def module_output(*argv: str) -> str:
         ("hasys.node.compose", "directory"),
         ("hasys.cli.package_hook", "config begin end configured pids --frontend --package"),
         ("hasys.reconciler.upgrades.job", "config request"),
+        ("hasys.features.protect.steps.preparation.release_job", "config request"),
     ],
 )
 def test_module_starts_and_accepts_its_arguments(command: str, accepted: str) -> None:

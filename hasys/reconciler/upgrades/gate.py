@@ -192,10 +192,6 @@ class PackageGate:
     def note_programs(self, group: str, names: Collection[str]) -> None:
         self._found[group] = names
 
-    def get_programs(self, group: str) -> Mapping[str, DataRelease]:
-        start, epoch = self._starts.get(group), self._cache.groups.get(group, pb.Group()).status.assignment.epoch
-        return (start.poll.recorded or {}) if start and start.epoch >= epoch else {}
-
     # ------------------------------------------------------------------------------------------------ at a start
 
     def watch(self, driver: Driver, on_problem: Callable[[str], None]) -> None:
@@ -224,8 +220,8 @@ class PackageGate:
         scope = self.find_scope(scope.name) or scope  # The job may have taken minutes.
         # Another unit may hold the lock for a whole installation.
         async with _showing_progress(driver, _describe_supply()) if poll.lock.locked() else nullcontext(), poll.lock:
-            if self._is_unfinished(scope.name):
-                await self._supply(driver, {})
+            if self._is_unfinished(scope.name) and (obstacle := await self._supply(driver, {})):
+                return obstacle
             if gap and gap.programs and poll.has_started(scope):  # A restart must agree with the poll.
                 await poll.observe(scope)
             data = gap.programs if gap else None
@@ -298,7 +294,8 @@ class PackageGate:
         refusal, is_known = await poll.compare(scope, data)
         is_permitted = dataclass_json.encode(refusal) in (permitted, read_or_empty(permission))
         if refusal.needed and not is_permitted and self._can_install(group, refusal):
-            await self._supply(driver, refusal.needed)
+            if obstacle := await self._supply(driver, refusal.needed):
+                return obstacle
             refusal, is_known = await poll.compare(scope, data)
         listed = texts.list_versions(refusal.needed)
         message = msg(
@@ -331,11 +328,13 @@ class PackageGate:
         programs = refusal if is_of_programs else None
         return _Obstacle(message, programs, self._can_install(group, programs))
 
-    async def _supply(self, driver: Driver, needed: Mapping[str, str]) -> None:
+    async def _supply(self, driver: Driver, needed: Mapping[str, str]) -> _Obstacle | None:
+        """A mixture of releases must not start. It may have any version, and an unknown digest counts as newer."""
         group = driver.context.instance.group
         async with _showing_progress(driver, _describe_supply()):
-            await self._services[RELEASE_SUPPLIER].install(group, needed)
+            problem = await self._services[RELEASE_SUPPLIER].install(group, needed)
         requests.refusal_file(self._config, group).unlink(missing_ok=True)
+        return _Obstacle(problem, Refusal({}, {}), could_install=True) if problem else None
 
     def _can_install(self, group: str, programs: Refusal | None) -> bool:
         if programs is None:  # The lock of a package manager keeps the job from installing.
@@ -368,6 +367,8 @@ class PackageGate:
         if obstacle.programs is None:
             gap = await self.measure(scope) if self._holds.age() is None else None
             return gap is not None and not gap.too_old
+        if self._is_unfinished(scope.name):
+            return False
         async with start.poll.lock:  # The record may be out of reach by now.
             left = await call(scope, partial(start.poll.tracker.compare_again, refused=obstacle.programs))
         return left is not None and not left.needed

@@ -35,6 +35,12 @@ _APT = (
     "apt-get", "--yes", "--quiet", "-oAcquire::Retries=0", "-oAcquire::http::Timeout=15",
     "-oAcquire::https::Timeout=15", "-oDpkg::Use-Pty=false", "-oDpkg::Options::=--force-confold",
 )  # fmt: skip
+WITHOUT_REPOSITORIES = (
+    "-oDir::Etc::SourceList=/dev/null", "-oDir::Etc::SourceParts=/dev/null", "-oDir::Cache::pkgcache=",
+    "-oDir::Cache::srcpkgcache=",
+)  # fmt: skip
+COPIES = "releases"
+"""The directory in the node's data directory that has the copies of newer software on the Active."""
 _DNF = (
     "dnf", "--assumeyes", "--setopt=*.skip_if_unavailable=True", "--setopt=*.timeout=15", "--setopt=retries=1",
     dnf.NO_WAIT,
@@ -51,15 +57,25 @@ def environment() -> dict[str, str]:
     return {**commands.untranslated_environment(), **quiet}
 
 
+def copy_directory(config: NodeConfig, group: str) -> Path:
+    return config.data_dir / COPIES / group / "copy"
+
+
 def format_command(versions: Mapping[str, str]) -> str:
     """Return the command with which an administrator installs these versions."""
     return install_command(*_select(versions))
 
 
 def install(
-    versions: Mapping[str, str], scope: Scope | None, *, overrides_holds: bool, is_takeover: bool, is_downgrade: bool
+    versions: Mapping[str, str],
+    scope: Scope | None,
+    copies: Path,
+    *,
+    overrides_holds: bool,
+    is_takeover: bool,
+    is_downgrade: bool,
 ) -> None:
-    """Try to install exactly these versions from this node's repositories.
+    """Try to install exactly these versions from the repositories, or at a takeover from the archives in ``copies``.
 
     During a takeover, the data of the ``scope`` is writable, and may be migrated already.
     The caller checks the result, and restores the holds, because dpkg ends that of each package that it installs.
@@ -83,9 +99,23 @@ def install(
     command.append(f"-oDPkg::Lock::Timeout={lock_seconds}")
     if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
         _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
-    if not _run(*command, *_select(versions), **extra):
-        _run(*_APT, "update")
-        _run(*command, *_select(versions), **extra)
+    command += _select(versions)
+    if _run(*command, **extra):
+        return
+    _run(*_APT, "update")
+    # The Active may have rebuilt these archives from its files, so the repository's originals come first.
+    if not _run(*command, **extra) and is_takeover and (sources := _list_sources(copies)):
+        _run(*command, *sources, **extra)
+
+
+def can_install_copies(versions: Mapping[str, str], copies: Path) -> bool:
+    options = ("--simulate", "--no-remove", "--allow-change-held-packages", *_list_sources(copies))
+    return _run(*_APT, "install", *options, "--", *_select(versions))
+
+
+def _list_sources(copies: Path) -> list[str]:
+    sources = [f"--with-source={file}" for file in sorted(copies.glob("*.deb"))]
+    return sources and [*WITHOUT_REPOSITORIES, "-oAPT::Sandbox::User=root", *sources]
 
 
 def list_available(name: str, package: Installed) -> list[str]:

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import argparse
 import errno
 import fcntl
 import os
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -14,9 +12,8 @@ from pathlib import Path
 
 from hasys.api.schema import differences
 from hasys.config import NodeConfig
-from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
-from hasys.model.errors import HasysError, Refused
+from hasys.model.errors import Refused
 from hasys.model.package_versions import compare_versions
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.host.package_upgrades import PackageUpgrade
@@ -50,6 +47,10 @@ class Job:
         self._records = RuntimeRecords(config.run_dir / "resources")
         self.changes: list[str] = []
         self.is_postponed = False
+
+    @property
+    def outcome(self) -> Outcome:
+        return Outcome(tuple(self.changes), is_postponed=self.is_postponed)
 
     def run(self) -> None:
         request = self._request
@@ -327,9 +328,15 @@ class Job:
         with notes.editing(self._config.data_dir, self._uid) as own:  # The power may fail during the installation.
             own.lifted_holds = tuple(sorted({*own.lifted_holds, *held}))
         scope = self._scopes.get(self._request.group)
+        copies = installer.copy_directory(self._config, self._request.group)
         try:
             installer.install(
-                versions, scope, overrides_holds=overrides_holds, is_takeover=is_takeover, is_downgrade=is_downgrade
+                versions,
+                scope,
+                copies,
+                overrides_holds=overrides_holds,
+                is_takeover=is_takeover,
+                is_downgrade=is_downgrade,
             )
         finally:
             self._restore_holds(*held)
@@ -404,23 +411,5 @@ def _encode_failed_script(name: str, package: Installed) -> bytes:
     return dataclass_json.encode(Refusal({name: package.version}, {}))
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description="Change packages for the agent. For internal use only.")
-    parser.add_argument("config", type=Path)
-    parser.add_argument("request", type=Path)
-    args = parser.parse_args()
-    job, problem = Job(load(args.config), dataclass_json.decode(Request, args.request.read_bytes())), ""
-    args.request.unlink()
-    try:
-        job.run()
-    except OSError as error:
-        problem = requests.describe_failure(error)
-    except HasysError as error:
-        problem = error.args[0]
-    outcome = dataclass_json.encode(Outcome(tuple(job.changes), problem, job.is_postponed))
-    replace_file(args.request.with_suffix(".outcome"), outcome, durable=False)
-    return 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    requests.serve(Job)

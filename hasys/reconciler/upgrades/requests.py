@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import argparse
 import secrets
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Protocol
 
 from hasys.config import NodeConfig
+from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError
 from hasys.util import async_commands, dataclass_json
 from hasys.util.files import read_or_empty, replace_file
 
@@ -83,23 +87,50 @@ def ask_permission(config: NodeConfig, group: str, refusal: Refusal) -> bool:
     return False
 
 
-async def run_job(config: NodeConfig, request: Request) -> Outcome:
+async def run_job(
+    config: NodeConfig, request: Request, module: str = _JOB_MODULE, limits: Sequence[str] = ()
+) -> Outcome:
     """Run the job in a unit of its own, so that neither a cancellation nor the end of the agent interrupts dpkg."""
     file = config.run_dir / "packages" / f"{secrets.token_hex(8)}.request"
     reply = file.with_suffix(".outcome")
-    settings = (f"SyslogIdentifier={LOG_NAME}", "KillMode=process")
+    settings = (f"SyslogIdentifier={LOG_NAME}", "KillMode=process", *limits)
     argv = ["systemd-run", "--quiet", "--collect", "--wait", f"--unit={LOG_NAME}-{file.stem}"]
     argv += (f"--property={setting}" for setting in settings)
     try:
         file.parent.mkdir(mode=0o700, exist_ok=True)
         replace_file(file, dataclass_json.encode(request), durable=False)
-        job = (sys.executable, "-P", "-m", _JOB_MODULE, config.path, file)
+        job = (sys.executable, "-P", "-m", module, config.path, file)
         await async_commands.run([*argv, *job], timeout=JOB_TIMEOUT_SECONDS)
         outcome: Outcome = dataclass_json.decode(Outcome, read_or_empty(reply))
         reply.unlink()
     except (OSError, dataclass_json.DecodeError) as error:
         return Outcome(problem=describe_failure(error))
     return outcome
+
+
+class _Job(Protocol):
+    @property
+    def outcome(self) -> Outcome: ...
+
+    def run(self) -> None: ...
+
+
+def serve(create_job: Callable[[NodeConfig, Request], _Job]) -> None:
+    """Be the program that :func:`run_job` has started."""
+    parser = argparse.ArgumentParser(description="Change software for the agent. For internal use only.")
+    parser.add_argument("config", type=Path)
+    parser.add_argument("request", type=Path)
+    file = (args := parser.parse_args()).request
+    job, problem = create_job(load(args.config), dataclass_json.decode(Request, file.read_bytes())), ""
+    file.unlink()
+    try:
+        job.run()
+    except OSError as error:
+        problem = describe_failure(error)
+    except HasysError as error:
+        problem = error.args[0]
+    outcome = replace(job.outcome, problem=problem)
+    replace_file(file.with_suffix(".outcome"), dataclass_json.encode(outcome), durable=False)
 
 
 def describe_failure(error: Exception) -> str:

@@ -12,6 +12,7 @@ from tests.e2e.manual.images import Images
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 _BOARD, _SITE = "/usr/local/lib/node_modules/board", "/usr/local/lib/python3.11/dist-packages"
+_COPY = "/etc/hasys/office/n1/data/releases/app/copy"
 _SETUP = f"""
 mkdir -p {_BOARD}/node_modules/m{{1..300}}/node_modules/old {_SITE}/{{meter,legacy,meter-1.dist-info}}
 cd {_BOARD}; echo '{{"version": "1.0.0"}}' >package.json
@@ -103,11 +104,14 @@ def _wait_served(office: Office, node: str, code: int, data: int) -> None:
         assert office.wait_success(node, f"curl -fsm 5 {VIP}:{port}").strip() == f"code={code} data={data}"
 
 
+def _wait_copied(office: Office, node: str, version: int) -> None:
+    office.wait_success(node, f"hasys events -o json | grep 'has a copy.*board.service {version}.0.0'")
+
+
 def _upgrade_active(office: Office, node: str, old: int, new: int) -> None:
     _install_release(office, node, old, new)
     office[node].run("systemctl restart board meter shop")
     _wait_served(office, node, new, new)
-    office.wait_success(node, "hasys status | grep 'not redundant'")
 
 
 def _wait_refused(office: Office, node: str) -> None:
@@ -133,9 +137,8 @@ def test_failover_never_runs_the_old_program_on_migrated_data(images: Images) ->
         office.wait_success("n2", "hasys doctor diff app --fix --yes")
         office.wait_redundant("app")
 
-        # The service returns when the administrator installs the release.
+        # The power fails before a copy is made. The service returns when the administrator installs the release.
         _upgrade_active(office, "n2", 1, 2)
-        office.sh("n2", "hasys doctor diff app", check=False)
         office["n2"].power_off()
         _wait_refused(office, "n1")
         _install_release(office, "n1", 1, 2)
@@ -155,10 +158,40 @@ def test_failover_never_runs_the_old_program_on_migrated_data(images: Images) ->
         office.sh("n1", "hasys switchover app --to n2 --yes --timeout 5m")
         _wait_served(office, "n2", 4, 4)
         office.wait_success("n2", "hasys status -o json | grep '\"onlyDifferences\": true'")
+        _wait_copied(office, "n1", 4)
+        office["n1"].run(f"rm {_COPY}/files/*")  # A damaged copy must replace nothing.
         office["n2"].power_off()
         _wait_refused(office, "n1")
         office.sh("n1", "hasys data downgrade app --yes")
         _wait_served(office, "n1", 3, 4)
+
+
+def test_takeover_installs_the_copy_of_the_new_release(images: Images) -> None:
+    with open_office(images, Software(["curl"], _MIGRATING)) as office:
+        office.sh("n1", f"hasys protect board meter shop --group app --address {VIP} --yes --proof none")
+        office.wait_redundant("app")
+        _upgrade_active(office, "n1", 1, 2)
+        _wait_copied(office, "n1", 2)
+        office["n2"].run(f"grep 1.0.0 {_BOARD}/package.json")
+        office["n1"].power_off()
+        _wait_served(office, "n2", 2, 2)
+        office["n2"].run(f"grep 'FORMAT = 1' /etc/hasys/office/n2/data/replaced-files/*{_BOARD}/cli.js")
+        office["n1"].power_on()
+        office.wait_redundant("app")
+
+        # An installation that cannot finish must not let the mixture run, although its version is the right one.
+        _upgrade_active(office, "n2", 2, 3)
+        _wait_copied(office, "n2", 3)
+        office["n1"].run(f"mount --bind -o ro {_SITE}/meter.py {_SITE}/meter.py")
+        office["n2"].power_off()
+        print(office.wait_success("n1", "hasys status 2>&1 | tr -s ' \\n' ' ' | grep 'only partly installed'"))
+        office["n1"].run(f"grep 3.0.0 {_BOARD}/package.json && ! systemctl is-active board meter shop")
+        office["n1"].run(f"umount {_SITE}/meter.py")
+        _wait_served(office, "n1", 3, 3)
+        assert len(office["n1"].run("ls /etc/hasys/office/n1/data/replaced-files").output.split()) == 1
+        office["n2"].power_on()
+        office.wait_redundant("app")
+        office.sh("n1", "hasys events --limit 200 | grep -A2 'Package\\|Release'")
 
 
 def test_restore_and_acceptance_let_the_old_program_run(images: Images, tmp_path: Path) -> None:

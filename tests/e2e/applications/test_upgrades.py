@@ -128,6 +128,23 @@ def test_upgrades_of_an_application_with_mariadb(images: Images) -> None:
         office.sh("n2", "hasys events --limit 200 | grep -A2 Package; journalctl -t hasys-packages -o cat | tail -50")
 
 
+def test_takeover_without_a_repository_installs_the_copy_of_the_package(images: Images) -> None:
+    with open_office(images, _install("mariadb-server dbconfig-mysql", "mysql")) as office:
+        ledger = Ledger(office, "mysql", "mariadb ledger -NBe")
+        office.sh(
+            "n1", "sed -i s/127.0.0.1/0.0.0.0/ /etc/mysql/mariadb.conf.d/50-server.cnf; systemctl restart mariadb"
+        )
+        ledger.protect("ledger mariadb")
+        ledger.publish("2 mariadb-server", "n1")
+        office.sh("n1", "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/updates/*.deb")
+        ledger.check("n1", 2)
+        office.wait_success("n1", "hasys events -o json | grep 'has a copy.*ledger 2'")
+        assert ledger.version("n2") == "1"
+        office["n1"].power_off()
+        office.wait_success("n2", "systemctl is-active ledger")
+        ledger.check("n2", 2)
+
+
 def test_upgrades_of_an_application_with_postgresql(images: Images) -> None:
     with open_office(images, _install("postgresql dbconfig-pgsql", "pgsql")) as office:
         ledger = Ledger(office, "pgsql", "cd /; runuser -u postgres -- psql ledger -Atc")

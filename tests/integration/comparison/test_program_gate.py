@@ -170,12 +170,13 @@ class Supplier:
         self.looks = 0
         server.services[RELEASE_SUPPLIER] = self
 
-    async def install(self, group: str, needed: Mapping[str, str]) -> None:
+    async def install(self, group: str, needed: Mapping[str, str]) -> str:
         self.calls.append(needed)
         await anyio.wait_all_tasks_blocked()
         if not self.is_broken:
             self.server.install(self.release)
             self.is_interrupted = False
+        return "the disk is full" if self.is_interrupted else ""
 
     def has(self, group: str, needed: Mapping[str, str]) -> bool:
         self.looks += 1
@@ -582,6 +583,18 @@ async def test_interrupted_installation_ends_before_its_mixture_is_recorded(outd
     assert (supplier.calls, outdated.read_record()) == ([{}], before)
 
 
+async def test_mixture_that_cannot_be_replaced_does_not_start(outdated: Server) -> None:
+    supplier, before = Supplier(outdated, "2.0"), outdated.read_record()
+    outdated.install("mixture")
+    supplier.is_interrupted = supplier.is_broken = True
+    with pytest.raises(PermanentError, match="the disk is full"):
+        await outdated.gate.admit(outdated.assign())
+    start = outdated.gate._starts["app"]
+    for supplier.is_interrupted in (True, False):
+        assert await outdated.gate._is_repaired(outdated.scope, start, start.obstacle) != supplier.is_interrupted
+    assert outdated.read_record() == before
+
+
 async def test_poll_does_not_record_a_mixture_before_the_start(outdated: Server) -> None:
     outdated.data.units["proxy"] = "proxy.service"
     supplier = Supplier(outdated, "2.0")
@@ -640,17 +653,6 @@ def test_releases_that_follow_each_other_at_once_do_not_displace_a_real_one(pair
         if size == 1:
             real = tracker.installed[UNIT]
     assert n1.read_record()[UNIT].forbids(real)
-
-
-async def test_only_the_active_knows_the_programs_of_the_record(pair: tuple[Server, Server]) -> None:
-    n1, n2 = pair
-    async with n1.running():
-        n1.install("2.0")
-        await n1.poll()
-    assert n1.gate.get_programs("app")[UNIT].forbids("1.0")
-    n2.assign()
-    n1.update()
-    assert n1.gate.get_programs("app") == n2.gate.get_programs("app") == {}
 
 
 def test_many_upgrades_do_not_displace_the_release_of_the_standby() -> None:

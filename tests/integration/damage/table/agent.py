@@ -5,6 +5,7 @@ from __future__ import annotations
 import getpass
 import json
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -20,6 +21,8 @@ from hasys.config.state import damage_notices, records, shutdown_record
 from hasys.config.state.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.features.backups.restore.records import Copy, read_record, write_record
 from hasys.features.drills.agent.coordinator import DrillCoordinator
+from hasys.features.protect.agent import copies
+from hasys.features.protect.steps.preparation.release_copy import CopiedFiles
 from hasys.model.data_restore import DatabaseStamp
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.scheduled_jobs import CONFFILE_DIR
@@ -50,7 +53,9 @@ from hasys.resources.systemd_unit.upgrades import notes
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.damage.places import postgres_cluster
-from tests.support.damage import Damage, Outcome, Specimen, StoredFile, outcomes, record_files
+from tests.support.damage import Damage, Outcome, Specimen, StoredFile, is_refused, outcomes, record_files
+from tests.support.offered_tree import Source
+from tests.support.surveyed_files import write
 
 _REPLICA_RECORD = "data/replica-record.web.db.1.json"
 
@@ -113,6 +118,21 @@ def _prepare_software_digests(root: Path) -> Specimen:
         return Outcome.UNAFFECTED if is_intact else Outcome.REDONE
 
     return Specimen(path, older, read)
+
+
+def _prepare_release_copy(root: Path, *, is_listing: bool) -> Specimen:
+    source, files = Source(write(root / "program", {"page.html": "new"})), CopiedFiles(root / "files")
+    anyio.run(files.fetch, source.blueprint, source.plan(), source)
+    (path,) = (file for file in (root / "files").iterdir() if (file.name == "listing") == is_listing)
+
+    def read() -> Outcome:
+        if is_refused(lambda: files.restrict(source.plan()), path):
+            return Outcome.REFUSED
+        assert (files.read_blueprint(), files.restrict(source.plan())) == (source.blueprint, source.plan())
+        assert anyio.run(files.read, [(f"{root}/program/page.html", 0, 9)]) == [b"new"]
+        return Outcome.UNAFFECTED
+
+    return Specimen(path, None, read)
 
 
 def _write_package_notes(root: Path, version: int) -> None:
@@ -279,6 +299,21 @@ FILES = [
         ("comparison/software/digests.py:_save",),
         _prepare_software_digests,
         dict.fromkeys(Damage, Outcome.REDONE),
+    ),
+    *record_files(
+        "data/releases/web/copy/index.json",
+        ("features/protect/agent/copies.py:write_index",),
+        lambda root, n: copies.write_index(root / "data/releases/web/copy", copies.Index(copies.Lag("1", str(n)))),
+        lambda root: copies.read_index(root / "data/releases/web/copy"),
+    ),
+    *(
+        StoredFile(
+            f"data/releases/web/copy/files/{name}",
+            ("features/protect/steps/preparation/release_copy.py:fetch",),
+            partial(_prepare_release_copy, is_listing=name == "listing"),
+            dict.fromkeys(Damage, Outcome.REFUSED | Outcome.UNAFFECTED),
+        )
+        for name in ("listing", "*")
     ),
     *record_files(
         "data/packages/1.json",

@@ -20,6 +20,7 @@ from hasys.features.protect.steps.preparation.package_units import MARKER_VARIAB
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings
+from hasys.reconciler.upgrades.installer import WITHOUT_REPOSITORIES
 from hasys.util import commands
 from hasys.util.files import read_or_empty, replace_file
 from hasys.util.package_holds import find_frontend
@@ -41,8 +42,7 @@ exit $status
 """Some packages create their account without a check, and fail because the preparation has created it first."""
 _NETWORK_OPTIONS = ("-oAcquire::Retries=1", "-oAcquire::http::Timeout=20", "-oAcquire::https::Timeout=20")
 _INSTALL = (
-    "apt-get", "install", "--yes", "--quiet", "--no-install-recommends", "-oDir::Etc::SourceList=/dev/null",
-    "-oDir::Etc::SourceParts=/dev/null", "-oDir::Cache::pkgcache=", "-oDir::Cache::srcpkgcache=",
+    "apt-get", "install", "--yes", "--quiet", "--no-install-recommends", *WITHOUT_REPOSITORIES,
     "-oAPT::Get::AutomaticRemove=false",
 )  # fmt: skip
 

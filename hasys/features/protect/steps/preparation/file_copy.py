@@ -7,7 +7,7 @@ import os
 import pwd
 import shutil
 import stat
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
@@ -43,12 +43,9 @@ async def copy_files(plan: FilePlan, channel: Reader, on_progress: Callable[[str
             create_entry(entry, plan.locations[entry.path])
     files = [entry for entry in plan.written if entry.type == FILE]
     total, done, links = sum(entry.size for entry in files), 0, dict[str, str]()
-    for batch in _split(files):
-        heads = await channel.read([(entry.path, 0, _first_length(entry)) for entry in batch])
-        for entry, head in zip(batch, heads, strict=True):
-            if head is not None:  # Otherwise the source no longer has the file either.
-                await _write_file(entry, plan, head, channel, links)
-        before, done = done, done + sum(entry.size for entry in batch)
+    async for entry, head in read_heads(files, channel):
+        await _write_file(entry, plan, head, channel, links)
+        before, done = done, done + entry.size
         if done // _PROGRESS_BYTES > before // _PROGRESS_BYTES:
             on_progress(
                 msg("preparation.copied", "copied {done} of {size}", done=format_bytes(done), size=format_bytes(total))
@@ -57,6 +54,24 @@ async def copy_files(plan: FilePlan, channel: Reader, on_progress: Callable[[str
         with _pinned(plan.locations[entry.path]) as place:
             _adjust(place, entry)
     _finish([plan.locations[entry.path] for entry in plan.written])
+
+
+async def read_heads(files: Sequence[Entry], channel: Reader) -> AsyncIterator[tuple[Entry, bytes]]:
+    """Yield the beginning of each file that the source still has. Small files share a request."""
+    for batch in _split(files):
+        heads = await channel.read([(entry.path, 0, _first_length(entry)) for entry in batch])
+        for entry, head in zip(batch, heads, strict=True):
+            if head is not None:
+                yield entry, head
+
+
+async def write_content(file: BinaryIO, entry: Entry, head: bytes, channel: Reader) -> None:
+    _append(file, head)
+    if head and len(head) == _first_length(entry):
+        async for part in channel.stream(entry.path, len(head)):
+            _append(file, part)
+    file.truncate()
+    file.flush()
 
 
 def create_entry(entry: Entry, path: str) -> None:
@@ -80,12 +95,7 @@ async def _write_file(entry: Entry, plan: FilePlan, head: bytes, channel: Reader
                 return
         # After a power loss the next run repairs a file, unless it accepts any content there.
         with replacing(place, durable=not entry.is_required or path.startswith(CONFIG_TREES)) as file:
-            _append(file, head)
-            if head and len(head) == _first_length(entry):
-                async for part in channel.stream(entry.path, len(head)):
-                    _append(file, part)
-            file.truncate()
-            file.flush()
+            await write_content(file, entry, head, channel)
             _set_permissions(file.fileno(), entry)
             os.utime(file.fileno(), ns=(entry.modified_ns, entry.modified_ns))
             _require_unchanged(plan, path)  # A large file takes minutes to arrive.

@@ -218,9 +218,13 @@ def check_space(plan: FilePlan, package_bytes: int, quarantine: Path | None = No
         needed[examples.setdefault(directory.stat().st_dev, directory)] += size
     for directory, size in needed.items():
         if not has_space(directory, size):
-            yield msg(
-                "preparation.no_space",
-                "{path} has too little free space for {size}; free some space there",
-                path=directory,
-                size=format_bytes(size),
-            )
+            yield explain_no_space(directory, size)
+
+
+def explain_no_space(directory: Path, size: int) -> str:
+    return msg(
+        "preparation.no_space",
+        "{path} has too little free space for {size}; free some space there",
+        path=directory,
+        size=format_bytes(size),
+    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -21,7 +22,7 @@ from hasys.features.protect.steps.preparation.accounts import (
     plan_accounts,
 )
 from hasys.features.protect.steps.preparation.blueprint import DIRECTORY, USER, Blueprint, Entry, Package, list_names
-from hasys.features.protect.steps.preparation.channel import Channel
+from hasys.features.protect.steps.preparation.channel import Channel, Reader
 from hasys.features.protect.steps.preparation.container_paths import ContainerPaths, find_container_paths
 from hasys.features.protect.steps.preparation.entries import Files, list_own_paths, open_examiner
 from hasys.features.protect.steps.preparation.file_copy import copy_files, create_entry
@@ -35,14 +36,15 @@ from hasys.features.protect.steps.services.obstacles import check_other_writers
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
-from hasys.model.preparation import StandbyPlan
+from hasys.model.preparation import Needs, StandbyPlan
 from hasys.model.service_protection import Findings
 from hasys.node.programs import show_unit, systemctl
+from hasys.reconciler.upgrades.installer import copy_directory
 from hasys.util import commands, systemd
 from hasys.util.files import replacing
 
 _MAX_FINDINGS = 20
-_QUARANTINE_DIRECTORY = "replaced-files"
+QUARANTINE_DIRECTORY = "replaced-files"
 
 
 class Gap:
@@ -118,7 +120,7 @@ class Gap:
             findings = apt.check(self.packages) if uses_apt() else dnf.check(self.packages, software.principal)
         findings += self.lookup.judge(self.accounts.unknown)
         package_bytes = sum(package.size for package in self.packages)
-        space = check_space(self.files, package_bytes, self._config.data_dir / _QUARANTINE_DIRECTORY)
+        space = check_space(self.files, package_bytes, self._config.data_dir / QUARANTINE_DIRECTORY)
         obstacles = (*self.accounts.obstacles, *busy, *findings.obstacles, *self._check_packages(), *space)
         return units, Findings((*obstacles, *self.files.obstacles), findings.warnings, findings.fixes)
 
@@ -287,7 +289,8 @@ class Preparation:
         if uses_apt():
             await self._fetch_archives(gap.packages, offered_archives)
         # This comes before the packages, whose scripts can edit the same files.
-        self._quarantine(list(filter(os.path.lexists, dict.fromkeys(gap.settings.edited))))
+        edited = list(filter(os.path.lexists, dict.fromkeys(gap.settings.edited)))
+        quarantine(self._config, self._blueprint.needs, edited, self._report)
         new_users = (*gap.unfinished.new_users, *(item.name for item in gap.accounts.created if item.kind == USER))
         new_packages = tuple(gap.new_packages)
         self._journal.save(replace(gap.unfinished, new_users=new_users, new_packages=new_packages, is_begun=True))
@@ -296,6 +299,8 @@ class Preparation:
             self._install(gap)
         gap = Gap(self._config, self._blueprint)
         await self._copy(gap.files)
+        # The files are whole now, and newer than a copy whose installation was interrupted.
+        shutil.rmtree(copy_directory(self._config, self._blueprint.needs.group), ignore_errors=True)
         for step, action in gap.settings.actions.items():
             self._report(step)
             action()
@@ -319,7 +324,7 @@ class Preparation:
         if any(plan.describe()):
             self._report(msg("preparation.changing_accounts", "setting up users and groups"))
         if any(account.name not in self._journal.state.new_users for account in plan.passwords):
-            self._quarantine(["/etc/shadow"])
+            quarantine(self._config, self._blueprint.needs, ["/etc/shadow"], self._report)
         quarantined = (str(entry.location) for entry in Quarantine(self._config.quarantine_index_dir).entries())
         kept = (*self._blueprint.managed_paths, *list_own_paths(self._config), *quarantined, *gap.containers.kept)
         renumbering.renumber(self._journal, (gap.unfinished.moves, plan.evictions, plan.corrections), restarted, kept)
@@ -355,34 +360,35 @@ class Preparation:
             raise Refused(join_texts("\n", plan.obstacles[:_MAX_FINDINGS]))
         if plan.written:
             self._report(msg("preparation.copying", "copying files: {count}", count=len(plan.written)))
-        self._quarantine([*plan.replaced, *plan.removed])
-        await copy_files(plan, self._channel.below(self._blueprint.copies), self._report)
-        systemctl("daemon-reload")
-        paths = [entry.path for entry in self._blueprint.entries]
-        if any(".so" in path for path in paths):
-            commands.run(["ldconfig"], timeout=commands.UNTIL_STALLED, check=False)
-        if rules := [path for path in paths if path.startswith("/etc/tmpfiles.d/")]:
-            commands.run(["systemd-tmpfiles", "--create", *rules], timeout=commands.UNTIL_STALLED, check=False)
+        quarantine(self._config, self._blueprint.needs, [*plan.replaced, *plan.removed], self._report)
+        await apply_files(self._blueprint, plan, self._channel.below(self._blueprint.copies), self._report)
 
-    def _quarantine(self, paths: Sequence[str]) -> None:
-        if not paths:
-            return
-        needs = self._blueprint.needs
-        reason = msg("preparation.quarantine_reason", "they differed from the files on {node}", node=needs.source)
-        origin = Origin("Group", needs.group, needs.group, os.path.commonpath(paths), reason, is_expected=True)
-        sources, parent = (
-            {path.lstrip("/"): Path(path) for path in paths},
-            self._config.data_dir / _QUARANTINE_DIRECTORY,
-        )
-        entry = Quarantine(self._config.quarantine_index_dir).copy(origin, sources, parent)
-        self._report(
-            msg(
-                "preparation.quarantined",
-                "the quarantine entry {entry} has the previous {names}",
-                entry=entry.id,
-                names=list_names(paths, 5),
-            )
-        )
+
+async def apply_files(blueprint: Blueprint, plan: FilePlan, source: Reader, on_progress: Callable[[str], None]) -> None:
+    """Carry out a plan for files. The caller has put those that are replaced or removed into the quarantine."""
+    await copy_files(plan, source, on_progress)
+    systemctl("daemon-reload")
+    paths = [entry.path for entry in blueprint.entries]
+    if any(".so" in path for path in paths):
+        commands.run(["ldconfig"], timeout=commands.UNTIL_STALLED, check=False)
+    if rules := [path for path in paths if path.startswith("/etc/tmpfiles.d/")]:
+        commands.run(["systemd-tmpfiles", "--create", *rules], timeout=commands.UNTIL_STALLED, check=False)
+
+
+def quarantine(config: NodeConfig, needs: Needs, paths: Sequence[str], on_progress: Callable[[str], None]) -> None:
+    if not paths:
+        return
+    reason = msg("preparation.quarantine_reason", "they differed from the files on {node}", node=needs.source)
+    origin = Origin("Group", needs.group, needs.group, os.path.commonpath(paths), reason, is_expected=True)
+    sources = {path.lstrip("/"): Path(path) for path in paths}
+    entry = Quarantine(config.quarantine_index_dir).copy(origin, sources, config.data_dir / QUARANTINE_DIRECTORY)
+    kept = msg(
+        "preparation.quarantined",
+        "the quarantine entry {entry} has the previous {names}",
+        entry=entry.id,
+        names=list_names(paths, 5),
+    )
+    on_progress(kept)
 
 
 def _outdated() -> Refused:

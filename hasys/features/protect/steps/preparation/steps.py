@@ -37,14 +37,18 @@ def offer(config: NodeConfig, name: str, needs: Needs, readers: list[str]) -> No
     for old in (*config.run_dir.glob("offers/*"), *config.data_dir.glob("offers/*")):
         if not Offer(config.run_dir, old.name).list_readers():
             withdraw(config, old.name)
-    blueprint, owners = survey(config, needs, grpc_event_loop.run(list_objects(config))), {}
+    blueprint = survey(config, needs, grpc_event_loop.run(list_objects(config)))
+    Offer(config.run_dir, name).publish(readers, blueprint.encode(), list_offered_files(blueprint))
+
+
+def list_offered_files(blueprint: Blueprint) -> dict[str, int]:
+    """Return the owner of each file."""
+    owners = {}
     for path in (entry.path for entry in blueprint.entries if entry.type == FILE):
         owners[path] = 0
         with suppress(FileNotFoundError):
             owners[path] = os.lstat(path).st_uid
-    published = Offer(config.run_dir, name)
-    published.publish(readers, blueprint.encode())
-    published.add_files(owners)
+    return owners
 
 
 def offer_packages(config: NodeConfig, name: str, packages: list[str]) -> str:

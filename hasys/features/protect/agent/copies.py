@@ -1,0 +1,103 @@
+"""What a Standby needs a copy of, and the index of the copy that it has. The agent and its job share this."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.api.schema import differences
+from hasys.config import NodeConfig
+from hasys.config.state import records
+from hasys.model.difference_rules import SOFTWARE_KEY, VERSION_KEY
+from hasys.reconciler.upgrades import installer
+from hasys.reconciler.upgrades.follower import find_upgrades
+from hasys.resources.systemd_unit.upgrades.packages import uses_dpkg
+from hasys.util import dataclass_json
+from hasys.v1 import objects_pb2 as pb
+
+OFFER, FETCH, INSTALL, DISCARD = "offer", "fetch", "install", "discard"
+"""The actions of the job."""
+_INDEX = "index.json"
+_CONTENT_KEYS = (VERSION_KEY, SOFTWARE_KEY, "package:", "program:", "library:", "unit:", "file:")
+
+
+@dataclass(frozen=True, slots=True)
+class Lag:
+    """The software of the Active that is newer than that of a Standby. The field names are stored."""
+
+    uid: str
+    offer: str
+    """A name that both nodes derive from the comparison. It changes with the files on either of them."""
+    releases: Mapping[str, str] = field(default_factory=dict)
+    packages: Mapping[str, str] = field(default_factory=dict)
+
+
+def find_lag(group: pb.Group, node: str) -> Lag | None:
+    active, stored = group.status.assignment.node, {item.key: item for item in group.status.comparison.differences}
+    if not (active and any(key.startswith((VERSION_KEY, "package:")) for key in stored)):
+        return None
+    own = [item for item in differences.evaluate(group) if item.node == node and item.key.startswith(_CONTENT_KEYS)]
+    releases = {
+        item.key.removeprefix(VERSION_KEY): stored[item.key].nodes[active].attributes["version"]
+        for item in own
+        if item.needs_attention and item.key.startswith(VERSION_KEY)
+    }
+    packages = find_upgrades(group, node) if uses_dpkg() else {}
+    facts = [
+        (item.key, bool(item.acceptance), name, sorted(stored[item.key].nodes[name].attributes.items()))
+        for item in own
+        for name in (active, node)
+    ]
+    name = offer_prefix(group.metadata.name) + _digest(group.metadata.uid, group.metadata.generation, facts)
+    return Lag(group.metadata.uid, name, releases, packages) if releases or packages else None
+
+
+def list_lags(group: pb.Group) -> dict[str, Lag]:
+    return {member.name: lag for member in group.spec.nodes if (lag := find_lag(group, member.name))}
+
+
+def offer_prefix(group: str) -> str:
+    return f"release-{_digest(group)}-"
+
+
+def _digest(*parts: object) -> str:
+    return hashlib.sha256(ascii(parts).encode()).hexdigest()[:16]
+
+
+@dataclass(frozen=True, slots=True)
+class Index:
+    """What a complete copy has. The field names are stored."""
+
+    lag: Lag
+    has_run: bool = False
+    """Whether the Active had started these releases when it offered them."""
+    began_at: float = 0.0
+    """When the last attempt to install the copy put the former files into the quarantine, or 0 before the first."""
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether the node may have a mixture of releases."""
+        return bool(self.began_at)
+
+
+def read_index(directory: Path) -> Index | None:
+    with suppress(OSError, records.Damaged):
+        return records.read(directory / _INDEX, dataclass_json.parser(Index))
+    return None
+
+
+def write_index(directory: Path, index: Index | None) -> None:
+    """Replace or remove the index durably. Raises ``OSError``."""
+    if index is None:
+        records.remove(directory / _INDEX)
+    else:
+        records.write(directory / _INDEX, dataclass_json.encode(index))
+
+
+def list_copies(config: NodeConfig) -> dict[str, Index | None]:
+    """Return the groups that have a copy or its remains."""
+    groups = records.list_names(config.data_dir / installer.COPIES)
+    return {group: read_index(installer.copy_directory(config, group)) for group in groups}

@@ -1,0 +1,251 @@
+"""The program that offers, fetches and installs a copy of the Active's newer software, on behalf of the agent."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from hasys.api.schema import differences
+from hasys.comparison.group_records import RECORDS_FILE, GroupRecords
+from hasys.comparison.machine import Machine
+from hasys.comparison.software.releases import read_release
+from hasys.config import NodeConfig
+from hasys.features.protect.agent import copies
+from hasys.features.protect.agent.copies import Index, Lag
+from hasys.features.protect.steps.preparation import release_copy
+from hasys.features.protect.steps.preparation.blueprint import Blueprint, Software
+from hasys.features.protect.steps.preparation.channel import open_channel
+from hasys.features.protect.steps.preparation.file_plan import FilePlan, check_space
+from hasys.features.protect.steps.preparation.inventory import read_inventory
+from hasys.features.protect.steps.preparation.job import offered_directory, withdraw, work_directory
+from hasys.features.protect.steps.preparation.release_copy import CopiedFiles
+from hasys.features.protect.steps.preparation.repackaging import provide_archives
+from hasys.features.protect.steps.preparation.standby import QUARANTINE_DIRECTORY, Gap, apply_files, quarantine
+from hasys.features.protect.steps.preparation.steps import list_offered_files
+from hasys.features.protect.steps.preparation.survey import survey
+from hasys.features.protect.workflow.preparation import list_replicated_paths
+from hasys.features.protect.workflow.repair import add_differences
+from hasys.model.coded_messages import join_texts, msg
+from hasys.model.errors import Refused
+from hasys.model.preparation import Needs
+from hasys.model.protected_paths import is_within
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.upgrades import installer, requests, texts
+from hasys.reconciler.upgrades.requests import Outcome, Request
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.systemd_unit.upgrades.scope import list_scopes
+from hasys.util import commands, grpc_event_loop, systemd
+from hasys.util.files import ensure_private_directory, lock_directory, sync_directory
+from hasys.util.offers import DESCRIPTION, Offer
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+QUIET_SECONDS = 10.0
+"""How long the code must have stayed as it is. No installer says when it has finished."""
+SAME_UPGRADE_SECONDS = 3600.0
+"""A dependency that was installed this shortly before a package may have come with it."""
+_STARTED = "ActiveEnterTimestampMonotonic"
+_FILES, _INCOMING = "files", "incoming"
+
+
+class ReleaseJob:
+    """One request. ``run`` raises ``HasysError``."""
+
+    def __init__(self, config: NodeConfig, request: Request) -> None:
+        self._config, self._request, self._name = config, request, request.group
+        self._objects = persistent_object_cache.read_objects(config)
+        self._group = next((obj.group for obj in self._objects if obj.group.metadata.name == self._name), pb.Group())
+        self._directory = installer.copy_directory(config, self._name)
+        self.outcome = Outcome()
+
+    def run(self) -> None:
+        actions = {
+            copies.OFFER: self._offer,
+            copies.FETCH: lambda: grpc_event_loop.run(self._fetch()),
+            copies.INSTALL: self._install,
+            copies.DISCARD: self._discard,
+        }
+        try:
+            actions[self._request.action]()
+        except OSError as error:
+            raise Refused(f"{error.filename!r}: {error.strerror}" if error.filename else str(error)) from None
+
+    # ------------------------------------------------------------------------------------------------ on the Active
+
+    def _offer(self) -> None:
+        config = self._config
+        lags = copies.list_lags(self._group) if self._group.status.assignment.node == config.name else {}
+        for directory in (config.run_dir, config.data_dir):
+            for old in directory.glob(f"offers/{copies.offer_prefix(self._name)}*"):
+                withdraw(config, old.name)
+        for node, lag in lags.items():
+            own = [item for item in differences.evaluate(self._group) if item.node == node]
+            blueprint = self._survey(own) if lag.releases else Blueprint(Needs(self._name, config.name))
+            started = [self._check_release(blueprint, name, version) for name, version in lag.releases.items()]
+            archives = [str(file) for file in self._provide_archives(lag, own)] if lag.packages else []
+            owners = list_offered_files(blueprint) | dict.fromkeys(archives, os.geteuid())
+            description = json.dumps([all(started), archives]).encode() + b"\n" + blueprint.encode()
+            Offer(config.run_dir, lag.offer).publish([node], description, owners)
+
+    def _check_release(self, blueprint: Blueprint, name: str, version: str) -> bool:
+        """Make sure that the blueprint has a release, and return whether its unit has been started since it came."""
+        (machine := Machine()).begin_pass(blueprint.managed_paths)
+        release, paths = read_release(machine, name), {entry.path for entry in blueprint.entries}
+        if release.version != version or paths.isdisjoint(map(os.path.realpath, release.sources)):
+            raise release_copy.explain_incomplete(name)  # It has changed again, or its files were accepted.
+        age = time.time() - max(os.lstat(path).st_ctime for path in release.sources)
+        units = [name] if name in blueprint.needs.units else blueprint.needs.units
+        starts = (int(systemd.show(unit, _STARTED)[_STARTED] or 0) / 1e6 for unit in units)
+        return any(start and time.monotonic() - start < age for start in starts)
+
+    def _survey(self, own: list[differences.NodeDifference]) -> Blueprint:
+        views = [
+            api.DifferenceView(
+                key=item.key,
+                severity=differences.BREAKING if item.is_breaking else differences.NOTABLE,
+                accepted=item.acceptance is not None,
+            )
+            for item in own
+        ]
+        began = time.time()
+        blueprint = survey(self._config, add_differences(Needs(self._name, self._config.name), views), self._objects)
+        for entry in filter(release_copy.is_code, blueprint.entries):
+            if _has_changed(entry.path, began - QUIET_SECONDS, until=time.time()):
+                raise Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=entry.path))
+        # A Standby keeps this on its disk, so it gets neither passwords nor the answers to the packages' questions.
+        software = Software(blueprint.software.platform, blueprint.software.packages)
+        return replace(blueprint, software=software, accounts=(), user_lookup=())
+
+    def _provide_archives(self, lag: Lag, own: list[differences.NodeDifference]) -> list[Path]:
+        inventory, differing = read_inventory(), {item.key for item in own if not item.acceptance}
+        needed = [inventory.packages[name] for name in sorted(inventory.with_dependencies(lag.packages))]
+        since = min((item.installed_at for item in needed if item.name in lag.packages), default=0.0)
+        names = [
+            item.name
+            for item in needed
+            if f"package:{item.name}" in differing or abs(item.installed_at - since) < SAME_UPGRADE_SECONDS
+        ]
+        directory = offered_directory(self._config, lag.offer)
+        ensure_private_directory(directory.parent)
+        ensure_private_directory(directory)
+        return provide_archives(names, directory)
+
+    # ------------------------------------------------------------------------------------------------ on a Standby
+
+    async def _fetch(self) -> None:
+        """The former copy stays until the new one is complete, and a takeover does not wait for this."""
+        if (lag := copies.find_lag(self._group, self._config.name)) is None:
+            return
+        incoming = self._directory.with_name(_INCOMING)
+        for directory in (incoming.parent.parent, incoming.parent):
+            ensure_private_directory(directory)
+        with lock_directory(incoming.parent):
+            try:
+                shutil.rmtree(incoming, ignore_errors=True)
+                incoming.mkdir(mode=0o700)
+                await self._download(lag, incoming)
+                with self._changing():
+                    if (former := copies.read_index(self._directory)) and former.is_unfinished:
+                        return
+                    _remove(self._directory)
+                    incoming.rename(self._directory)
+                    sync_directory(incoming.parent)
+            finally:
+                shutil.rmtree(incoming, ignore_errors=True)
+        self.outcome = Outcome((texts.list_versions({**lag.releases, **lag.packages}),))
+
+    async def _download(self, lag: Lag, directory: Path) -> None:
+        async with open_channel(self._config, self._group.status.assignment.node, lag.offer) as channel:
+            head, _, description = (await channel.read_whole(DESCRIPTION)).partition(b"\n")
+            has_run, archives = json.loads(head)
+            if lag.releases:
+                blueprint = Blueprint.decode(description)
+                await CopiedFiles(directory / _FILES).fetch(blueprint, self._plan(blueprint), channel)
+            for path in archives:
+                with (directory / Path(path).name).open("wb") as file:
+                    async for part in channel.stream(path):
+                        file.write(part)
+        if lag.packages and not installer.can_install_copies(lag.packages, directory):
+            raise release_copy.explain_incomplete(" ".join(lag.packages))
+        copies.write_index(directory, Index(lag, has_run))
+        commands.run(["sync", "--file-system", "--", directory], timeout=commands.UNTIL_STALLED)
+
+    def _plan(self, blueprint: Blueprint) -> FilePlan:
+        blueprint = release_copy.with_local_owners(blueprint)
+        # A directory may have become replicated since the survey.
+        blueprint = replace(blueprint, managed_paths=(*blueprint.managed_paths, *list_replicated_paths(self._objects)))
+        if (plan := Gap(self._config, blueprint).files).obstacles:
+            raise Refused(join_texts("; ", plan.obstacles[:3]))
+        return plan
+
+    def _check_other_groups(self, plan: FilePlan) -> None:
+        """A group that runs here has data of its own, and nobody has decided to upgrade it."""
+        config, changed = self._config, (*plan.replaced, *plan.removed)
+        known, started = GroupRecords(config.data_dir / RECORDS_FILE), RuntimeRecords(config.run_dir / "resources")
+        for scope in list_scopes(config.name, self._objects):
+            if scope.name != self._name and scope.list_started_units(started):
+                keys = (key.partition(":") for key in known.get(scope.uid).keys)
+                used = {os.path.realpath(path) for kind, _, path in keys if kind in ("software", "program")}
+                if shared := next((path for path in changed if any(is_within(path, item) for item in used)), ""):
+                    raise Refused(
+                        msg("release_copy.in_use", "{group} runs here, and uses {path}", group=scope.name, path=shared)
+                    )
+
+    def _install(self) -> None:
+        with self._changing():
+            index, needed = copies.read_index(self._directory), self._request.versions
+            if not (index and (index.is_unfinished or (needed and needed.items() <= index.lag.releases.items()))):
+                return  # Another job has been first.
+            files = CopiedFiles(self._directory / _FILES)
+            plan = files.restrict(self._plan(blueprint := files.read_blueprint()))
+            if not index.is_unfinished:
+                self._check_other_groups(plan)
+            if obstacles := list(check_space(plan, 0, self._config.data_dir / QUARANTINE_DIRECTORY)):
+                raise Refused(join_texts("; ", obstacles))
+            # Each repetition would otherwise fill the quarantine with the same files.
+            began, kept = time.time(), list[str]()
+            paths = [path for path in (*plan.replaced, *plan.removed) if _has_changed(path, index.began_at)]
+            quarantine(self._config, blueprint.needs, paths, kept.append)
+            copies.write_index(self._directory, replace(index, began_at=began))
+            grpc_event_loop.run(apply_files(blueprint, plan, files, print))
+            copies.write_index(self._directory, None)  # The copy must not undo an administrator's later downgrade.
+        versions = texts.list_versions(index.lag.releases)
+        installed = msg("upgrades.installed", "installed {packages}", packages=versions)
+        self.outcome = Outcome((installed, *kept))
+
+    def _discard(self) -> None:
+        with suppress(FileNotFoundError), lock_directory(self._directory.parent), self._changing():
+            _remove(self._directory)
+            shutil.rmtree(self._directory.parent)
+
+    @contextmanager
+    def _changing(self) -> Iterator[None]:
+        ensure_private_directory(work_directory(self._config))
+        with lock_directory(work_directory(self._config)):
+            yield
+
+
+def _remove(directory: Path) -> None:
+    """The index goes first, so that an interruption leaves no copy that seems complete."""
+    copies.write_index(directory, None)
+    shutil.rmtree(directory, ignore_errors=True)
+
+
+def _has_changed(path: str, since: float, until: float = math.inf) -> bool:
+    """Return whether anything at or below a path has changed in this time. ``until`` allows for a clock set back."""
+    inner = (f"{parent}/{name}" for parent, _, names in os.walk(path) for name in names)
+    try:
+        return any(since <= os.lstat(name).st_ctime <= until for name in (path, *inner))
+    except FileNotFoundError:
+        return True
+
+
+if __name__ == "__main__":
+    requests.serve(ReleaseJob)

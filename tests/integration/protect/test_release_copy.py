@@ -1,0 +1,82 @@
+"""Copy a new release beside the old one, and install it later without the source."""
+
+from pathlib import Path
+
+import pytest
+
+from hasys.features.protect.steps.preparation.blueprint import FILE, Blueprint, Entry
+from hasys.features.protect.steps.preparation.file_copy import copy_files
+from hasys.features.protect.steps.preparation.release_copy import CopiedFiles, with_local_owners
+from hasys.model.errors import Refused
+from hasys.model.preparation import Needs
+from hasys.util.offers import MAX_READ_BYTES
+from tests.support.messages import pattern
+from tests.support.offered_tree import Source
+from tests.support.surveyed_files import write
+
+pytestmark = pytest.mark.anyio
+
+OLD = {"main.js": "1", "same.js": "same", "app.conf": "same", "obsolete.txt": ""}
+NEW = {"main.js": "2", "same.js": "same", "app.conf": "same", "lib/big.so": "x" * (MAX_READ_BYTES + 5), "state": "a"}
+
+
+def read_tree(root: Path) -> dict[str, str]:
+    return {str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()}
+
+
+def offer(tmp_path: Path) -> tuple[Path, Source, CopiedFiles]:
+    source = Source(root := write(tmp_path / "app", NEW), mirrored=(str(root),))
+    return write(root, OLD), source, CopiedFiles(tmp_path / "copy")
+
+
+async def test_copy_changes_nothing_until_it_is_installed(tmp_path: Path) -> None:
+    root, source, files = offer(tmp_path)
+    await files.fetch(source.blueprint, source.plan(), source)
+    assert read_tree(root) == OLD
+    source.contents.clear()
+    await copy_files(files.restrict(source.plan()), files, print)
+    assert read_tree(root) == NEW
+
+
+async def test_interrupted_installation_can_be_finished(tmp_path: Path) -> None:
+    root, source, files = offer(tmp_path)
+    await files.fetch(source.blueprint, source.plan(), source)
+    write(root, {"main.js": "2", "lib/big.so": ""})
+    await copy_files(files.restrict(source.plan()), files, print)
+    assert read_tree(root) == NEW
+
+
+async def test_later_settings_stay(tmp_path: Path) -> None:
+    root, source, files = offer(tmp_path)
+    await files.fetch(source.blueprint, source.plan(), source)
+    write(root, later := {"app.conf": "edited", "added.conf": ""})
+    plan = files.restrict(source.plan())
+    assert plan.replaced == [f"{root}/main.js"]
+    await copy_files(plan, files, print)
+    assert read_tree(root) == NEW | later
+
+
+async def test_later_code_prevents_the_installation(tmp_path: Path) -> None:
+    root, source, files = offer(tmp_path)
+    await files.fetch(source.blueprint, source.plan(), source)
+    write(root, {"same.js": "3"})
+    with pytest.raises(Refused, match=pattern("release_copy.incomplete")):
+        files.restrict(source.plan())
+
+
+async def test_only_code_must_stay_as_it_was_offered(tmp_path: Path) -> None:
+    root, source, files = offer(tmp_path)
+    source.contents[f"{root}/state"] = b"b"
+    await files.fetch(source.blueprint, source.plan(), source)
+    source.contents[f"{root}/main.js"] = b"3"
+    with pytest.raises(Refused, match=pattern("release_copy.incomplete")):
+        await CopiedFiles(tmp_path / "other").fetch(source.blueprint, source.plan(), source)
+
+
+def test_files_of_an_unknown_account_belong_to_root_without_its_privileges() -> None:
+    entries = (
+        Entry("/a", FILE, mode=0o4755, user="hasys-test-absent", group="daemon"),
+        Entry("/b", FILE, mode=0o4755, user="1234", group="root"),
+    )
+    local = with_local_owners(Blueprint(Needs("web", "n1"), entries=entries)).entries
+    assert local == (Entry("/a", FILE, mode=0o755, user="root", group="daemon"), entries[1])

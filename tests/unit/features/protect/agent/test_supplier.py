@@ -1,0 +1,171 @@
+"""Test when the agent offers, fetches, installs and discards a copy of newer software."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import anyio
+import pytest
+
+from hasys.api.schema import kinds
+from hasys.api.server import difference_updates
+from hasys.features.protect.agent.copies import DISCARD, FETCH, INSTALL, OFFER, Index, find_lag
+from hasys.features.protect.agent.supplier import DELAYS, QUIET_FAILURE_SECONDS, ReleaseSupplier
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.upgrades import requests
+from hasys.reconciler.upgrades.requests import Outcome, Request
+from hasys.util.offers import LIFETIME_SECONDS
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
+
+pytestmark = pytest.mark.anyio
+
+NEEDED = {"shop.service": "2.0"}
+
+
+class Node(ReleaseSupplier):
+    """The supplier of a node of the group ``app``, which runs on n1. Its jobs take a second."""
+
+    def __init__(self, name: str, tasks) -> None:
+        self.cache, self.problem = ObjectCache(), ""
+        self.actions: list[str] = []
+        self.events: list[str] = []
+        self.disk: dict[str, Index | None] = {}
+        self.group = pb.Group(metadata=pb.Metadata(name="app", uid="1"))
+        self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
+        self.group.status.assignment.node, self.group.status.phase = "n1", "Running"
+        reporter = SimpleNamespace(record_event=lambda reason, *_: self.events.append(reason))
+        config = SimpleNamespace(data_dir=Path("/data"))
+        super().__init__(SimpleNamespace(cache=self.cache, node=name, reporter=reporter, tasks=tasks, config=config))
+        self.compare("2.0", "1.0")
+
+    def compare(self, active: str, standby: str) -> None:
+        del self.group.status.comparison.differences[:]
+        facts = {"n1": pb.Fact(attributes={"version": active}), "n2": pb.Fact(attributes={"version": standby})}
+        if active != standby:
+            self.group.status.comparison.differences.add(key="version:shop.service", required=True, nodes=facts)
+        self.update()
+
+    def update(self) -> None:
+        unit = pb.SystemdUnit(metadata=pb.Metadata(name="shop", group="app"))
+        directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data", group="app"))
+        self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in (self.group, unit, directory)], synced=True))
+
+    async def _load(self) -> None:
+        self._copies = dict(self.disk)
+
+    async def run_job(self, config: object, request: Request, *_: object) -> Outcome:
+        self.actions.append(request.action)
+        await anyio.sleep(1)
+        if self.problem:
+            return Outcome(problem=self.problem)
+        if request.action == FETCH:
+            self.disk["app"] = Index(find_lag(self.group, "n2"))
+        elif request.action != OFFER:
+            self.disk = {"app": None} if request.action == INSTALL else {}
+        return Outcome(("shop.service 2.0",) * (request.action in (FETCH, INSTALL)))
+
+
+@asynccontextmanager
+async def running(name: str, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
+    async with anyio.create_task_group() as tasks:
+        node = Node(name, tasks)
+        monkeypatch.setattr(requests, "run_job", node.run_job)
+        tasks.start_soon(node.run)
+        yield node
+        tasks.cancel_scope.cancel()
+
+
+async def test_active_offers_each_release_once_and_withdraws_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n1", monkeypatch) as node:
+        for count, versions in enumerate([("2.0", "1.0"), ("3.0", "1.0"), ("3.0", "3.0")], 1):
+            node.compare(*versions)
+            await anyio.sleep(300)
+            assert node.actions == [OFFER] * count
+
+
+@pytest.mark.slow
+async def test_offer_is_renewed_before_it_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n1", monkeypatch) as node:
+        await anyio.sleep(LIFETIME_SECONDS * 0.6)
+        assert node.actions == [OFFER, OFFER]
+
+
+@pytest.mark.parametrize("name", ["n1", "n2"])
+@pytest.mark.parametrize("case", ["newer", "accepted", "failed"])
+async def test_nothing_is_copied_without_need(name: str, case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running(name, monkeypatch) as node:
+        if case == "newer":
+            node.compare("2.0", "3.0")
+        elif case == "accepted":
+            difference_updates.set_acceptances(node.group, ["version:shop.service"], pb.DifferenceAcceptance())
+        else:
+            node.group.status.phase = "Failed"
+        node.update()
+        await anyio.sleep(300)
+        assert node.actions == []
+
+
+async def test_standby_keeps_its_copy_until_the_group_runs_without_needing_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n2", monkeypatch) as node:
+        await anyio.sleep(300)
+        assert (node.actions, node.events) == ([FETCH], ["ReleaseCopied"])
+        node.group.status.assignment.node, node.group.status.phase = "n2", "Starting"
+        node.update()
+        await anyio.sleep(3 * DELAYS[DISCARD])
+        assert (node.has("app", NEEDED), node.has("app", {"shop.service": "3.0"})) == (True, False)
+        assert not await node.install("app", NEEDED)
+        assert not node.has("app", NEEDED)
+        node.group.status.phase = "Running"
+        node.update()
+        await anyio.sleep(3 * DELAYS[DISCARD])
+        assert (node.actions, node.events[1:]) == ([FETCH, INSTALL, DISCARD], ["PackagesUpdated"])
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+async def test_untried_release_is_not_installed_after_a_failure(has_run: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n2", monkeypatch) as node:
+        node.disk["app"] = Index(find_lag(node.group, "n2"), has_run)
+        await node.resume()
+        node.group.status.failures["n1"].SetInParent()
+        node.update()
+        assert node.has("app", NEEDED) == has_run
+
+
+async def test_only_a_lasting_failure_to_copy_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n2", monkeypatch) as node:
+        node.problem = "the offer has ended"
+        await anyio.sleep(QUIET_FAILURE_SECONDS)
+        assert node.events == []
+        await anyio.sleep(4 * QUIET_FAILURE_SECONDS)
+        assert node.events == ["PackageUpdateFailed"]
+        assert len(node.actions) < 20
+
+
+async def test_unfinished_installation_prevents_the_start_and_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n2", monkeypatch) as node:
+        node.disk["app"], node.problem = Index(find_lag(node.group, "n2"), began_at=1.0), "disk full"
+        node.compare("2.0", "2.0")
+        await node.resume()
+        assert has_message(await node.install("app", {}), "release_copy.unfinished")
+        await anyio.sleep(3 * DELAYS[DISCARD])
+        assert set(node.actions) == {INSTALL}
+        node.problem = ""
+        await anyio.sleep(300)
+        assert not node.is_unfinished("app")
+
+
+async def test_cancelled_installation_is_unfinished_until_a_job_has_waited_for_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with running("n2", monkeypatch) as node:
+        await anyio.sleep(60)
+        with anyio.move_on_after(0.5):
+            await node.install("app", NEEDED)
+        assert node.is_unfinished("app")
+        await anyio.sleep(5)
+        assert (node.actions, node.is_unfinished("app")) == ([FETCH, INSTALL, INSTALL], False)
