@@ -16,13 +16,14 @@ from hasys.comparison import system_settings, user_lookup
 from hasys.comparison.built_in_files import BuiltInFiles
 from hasys.comparison.config_text import significant_lines
 from hasys.comparison.examination import LIMIT_SETTING, Examiner, References
+from hasys.comparison.launchers import LAUNCHER, PYTHON, SHELL
 from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import Location, is_below, is_remote
 from hasys.comparison.processes import ProcessUsage, list_main_commands, list_unit_cgroups
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code, is_in_library
-from hasys.comparison.software.releases import LAUNCHER, find_program, read_release
-from hasys.comparison.software.search import PYTHON, SoftwareSearch
+from hasys.comparison.software.releases import find_program, read_release
+from hasys.comparison.software.search import SoftwareSearch
 from hasys.comparison.units import PROGRAM_PATH, Unit, read_unit, split_words
 from hasys.model.difference_rules import SOFTWARE_KEY, USER_LOOKUP, VERSION_KEY
 
@@ -76,7 +77,6 @@ _DYNAMIC_IDS = range(61184, 65520)
 """The IDs that systemd allocates to a service for as long as it runs."""
 _PAM_WITHOUT_LOGINS = re.compile(r"cron|at$|sudo|util-linux|systemd|samba|postgresql|mariadb|mysql")
 """The packages that have a PAM configuration, but do not check the passwords of system users by default."""
-_SHELLS = ("sh", "bash", "dash")
 _SYSTEMD_DIRECTORIES = {"StateDirectory": "/var/lib", "LogsDirectory": "/var/log"}
 
 
@@ -308,7 +308,7 @@ class Discovery:
             for argument in filter(CODE_OR_CONFIGURATION.fullmatch, arguments):
                 self._add_mentioned_path(os.path.normpath(os.path.join(directory, argument)), depth=1)
         lines = significant_lines("\n".join([*arguments, *environment.values()]))
-        if os.path.basename(program) in _SHELLS:
+        if SHELL.fullmatch(os.path.basename(program)):
             for word in dict.fromkeys(_COMMAND_WORD.findall("\n".join(lines))):
                 self._add_program(self._find_program(word, search_path, directory), is_service=False)
         self.add_references(References.of(lines))
@@ -424,7 +424,7 @@ class Discovery:
             words = [word for word in content.interpreter if not word.startswith("-")]
             for word in words[: 2 if words and words[0].endswith("/env") else 1]:
                 self._add_program(self._find_program(word, PROGRAM_PATH, "/"), is_service=False)
-            if not owner and os.path.basename(self._find_interpreter(path)) in _SHELLS:
+            if not owner and SHELL.fullmatch(os.path.basename(self._find_interpreter(path))):
                 for directory in ("/usr/local/sbin", "/usr/local/bin"):  # A wrapper can call a program by its name.
                     for name in sorted(content.references.words.intersection(self._machine.list_directory(directory))):
                         if "hasys" not in name:

@@ -13,7 +13,8 @@ from hasys.comparison.discovery import Discovery
 from hasys.comparison.examination import Examiner, Fact, References
 from hasys.comparison.job_inventory import UNIT_DIR, LocalJob, home_of, list_jobs
 from hasys.comparison.job_relation import find_relation, package_of
-from hasys.comparison.job_usage import find_usage, is_shell_script
+from hasys.comparison.job_usage import find_usage
+from hasys.comparison.launchers import is_shell_script
 from hasys.comparison.machine import is_below
 from hasys.comparison.requirements import Requirements
 from hasys.model import scheduled_jobs as names

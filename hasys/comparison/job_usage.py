@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Any
 
 from hasys.comparison.job_inventory import LocalJob, home_of
+from hasys.comparison.launchers import PREFIX_COMMAND, is_shell_script
 from hasys.comparison.machine import Machine, is_below
 from hasys.comparison.packages import PackageDatabase
 from hasys.model.shell_variables import MAX_PATH_CHARS, substitute
@@ -30,7 +31,6 @@ _COMMAND = re.compile(
     re.MULTILINE,
 )
 _ARGUMENTS = re.compile(r"[^;|&\n]*")
-_WRAPPERS = ("sudo", "runuser", "nice", "ionice", "flock", "timeout", "env", "nohup", "chronic", "xargs", "time")
 _SETTINGS_FILE = re.compile(
     r"(?:(?:^|[\s;&|])(?:\.|source)\s+|\s-c\s+(?=\S+\.(?:conf|cnf|cfg|ini|ya?ml|toml)\b)|"
     r"--(?:defaults(?:-extra)?-file|config|password-file|exclude-from)[= ]|<\s*(?=[^\s<]+\.sql\b))"
@@ -129,12 +129,6 @@ def _select_paths(paths: Iterable[str]) -> list[str]:
     return list(islice((path for path in dict.fromkeys(paths) if not is_below(path, *_UNCOMPARED)), MAX_PATHS))
 
 
-def is_shell_script(path: str, text: str) -> bool:
-    if text.startswith("#!"):
-        return re.match(r"#!.*\b(ba|da|k|z)?sh\b", text) is not None
-    return os.path.splitext(path)[1] in ("", ".sh", ".bash")
-
-
 def _read_magic(machine: Machine, path: str) -> bytes:
     return machine.derive("magic", path, lambda: machine.read_bytes(path, 2))
 
@@ -149,6 +143,7 @@ def _list_commands(text: str) -> Iterator[str]:
     listed = 0  # The arguments of a wrapper include those of the wrappers within them.
     for command in _COMMAND.finditer(text):
         words, end = [command[1]], command.end()
-        if end > listed and os.path.basename(command[1]) in _WRAPPERS and (arguments := _ARGUMENTS.match(text, end)):
+        is_prefix = PREFIX_COMMAND.fullmatch(os.path.basename(command[1]))
+        if end > listed and is_prefix and (arguments := _ARGUMENTS.match(text, end)):
             words, listed = words + arguments[0].split(), arguments.end()
         yield from (word for word in words if re.fullmatch(r"[A-Za-z][\w.+-]+", word))

@@ -6,11 +6,11 @@ import os
 import re
 
 from hasys.comparison.config_text import MANAGED_TEXT
+from hasys.comparison.launchers import SHELL_SHEBANG
 
 SCRIPT_SUFFIXES = (".sh", ".py", ".php", ".js", ".mjs", ".cjs", ".rb", ".pl", ".lua")
 _OTHER_SOURCE_SUFFIXES = (".bash", ".pm", ".jsp", ".c", ".h")
 _SHEBANG = re.compile(r"#![ \t]?/")
-_SHELL_SHEBANG = re.compile(r"#![^\n]{0,200}[/ ](ba|da|k|z)?sh\s")
 _SHELL_COMMENT = re.compile(r"[ \t]*+(#(?!!)|$)")
 _SHELL_TOKEN = re.compile(r"""\\.|'[^']*'|"(?:[^"\\]|\\.)*"|`[^`]*`|(?<!\S)#.*|(?P<open>['"`\\]|<<)""")
 """After an ``open`` token, the next lines can belong to a string, a here-document or the same command."""
@@ -23,7 +23,7 @@ def is_script(path: str, text: str) -> bool:
 def script_lines(path: str, text: str) -> list[str]:
     """Return the lines of a script. Only a shell script loses its comments, as far as they are certain."""
     lines = MANAGED_TEXT.sub("", text).split("\n")
-    if os.path.splitext(path)[1] not in (".sh", ".bash") and not _SHELL_SHEBANG.match(text):
+    if os.path.splitext(path)[1] not in (".sh", ".bash") and not SHELL_SHEBANG.match(text):
         return lines
     code = list[str]()
     for index, line in enumerate(lines):

@@ -13,26 +13,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from hasys.comparison.launchers import LAUNCHER, PYTHON, RUNTIME
 from hasys.comparison.machine import Machine, is_below
 from hasys.comparison.requirements import Invocation
 from hasys.comparison.software import listing
 from hasys.comparison.software.digests import hash_file
 from hasys.comparison.software.listing import DIST_INFO
-from hasys.comparison.software.search import MAX_PARTS, NO_PROJECT, NPM_PACKAGE, PYTHON
+from hasys.comparison.software.search import MAX_PARTS, NO_PROJECT, NPM_PACKAGE
 from hasys.comparison.units import PROGRAM_PATH, read_unit, split_words
 from hasys.model.package_versions import BUILD_PREFIX
 
 MAX_WORDS, MAX_MODULES = 200, 3
-LAUNCHER = re.compile(
-    r"(ba|da|z)?sh|env|su|sudo|runuser|setpriv|flock|timeout|nice|ionice|taskset|tini|dumb-init|gosu|su-exec"
-    r"|start-stop-daemon|npm|npx|yarn|pnpm|pm2(-runtime)?|uv|poetry|pipenv|bundle"
-)
-"""The programs that only start another one."""
-_RUNTIME = re.compile(
-    r"(python|pypy|php|ruby|perl)[\d.]{0,8}|node(js)?|deno|bun|tsx|java|jsvc|dotnet|mono"
-    r"|gunicorn|uvicorn|hypercorn|daphne|uwsgi|waitress-serve|puma"
-)
-"""The programs that run the code of another one. Their upgrade migrates no data."""
 _SYSTEM = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/run", "/snap")
 _VERSION = r"v?(\d[\w.+-]{0,40})"
 _DECLARATIONS = {
@@ -71,7 +62,7 @@ def find_program(machine: Machine, command: Invocation) -> str:
     for previous, word in zip(("", *words), words, strict=False):
         path, name = _look_up(machine, word, environment.get("PATH", PROGRAM_PATH), directory), word.split("/")[-1]
         if previous == "-m" and PYTHON.fullmatch(os.path.basename(runtime)):
-            modules += [] if _RUNTIME.fullmatch(module := word.partition(".")[0]) else [module]
+            modules += [] if RUNTIME.fullmatch(module := word.partition(".")[0]) else [module]
         elif runtime and (match := _APPLICATION.fullmatch(word)):
             modules.append(match[1])
         elif previous in ("-cp", "-classpath", "--class-path"):
@@ -79,7 +70,7 @@ def find_program(machine: Machine, command: Invocation) -> str:
             if found := next((entry for entry in map(os.path.dirname, entries) if _is_own(machine, entry)), ""):
                 return os.path.normpath(found)
         elif path and not modules:
-            if _RUNTIME.fullmatch(name) or LAUNCHER.fullmatch(name):
+            if RUNTIME.fullmatch(name) or LAUNCHER.fullmatch(name):
                 runtime = path
             elif not _is_own(machine, path):
                 has_program = True  # It may interpret a file of code, but an executable is only one of its tools.

@@ -18,7 +18,6 @@ from hasys.model.shell_variables import MAX_PATH_CHARS
 
 MAX_PARTS = 400
 """The number of entries of a shared directory that are compared."""
-PYTHON = re.compile(r"python[\d.]{0,8}")
 _PROJECT_FILES = ("pyvenv.cfg", "package.json", "pyproject.toml", "requirements.txt", "composer.json", "Gemfile")
 """A directory with one of these files belongs to one program."""
 NPM_PACKAGE = re.compile(r"(.*?/lib/node_modules)/((?:@[^/]+/)?[^/@][^/]*)")
