@@ -22,7 +22,7 @@ from hasys.comparison.machine import Location, is_below, is_remote
 from hasys.comparison.processes import ProcessUsage, list_main_commands, list_unit_cgroups
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code, is_in_library
-from hasys.comparison.software.releases import find_program, read_release
+from hasys.comparison.software.releases import find_program, is_wrapped, read_release
 from hasys.comparison.software.search import SoftwareSearch
 from hasys.comparison.units import PROGRAM_PATH, Unit, read_unit, split_words
 from hasys.model.difference_rules import SOFTWARE_KEY, USER_LOOKUP, VERSION_KEY
@@ -164,10 +164,11 @@ class Discovery:
         if not (has_software or any(self._is_unpackaged(key.partition(":")[2]) for key in programs)):
             return
         for unit in self._requirements.units:
-            names = [unit]
-            if not read_release(machine, unit).version:  # Only the processes show where a script leads.
+            names, own = [unit], read_release(machine, unit)
+            if is_wrapped(machine, unit):  # Only the processes show for certain where a script leads.
                 commands = list_main_commands(machine, list_unit_cgroups(unit), LAUNCHER)
-                names = [path for command in commands if (path := find_program(machine, command))]
+                paths = (find_program(machine, command) for command in commands)
+                names += (path for path in paths if path and read_release(machine, path) != own)
             for name in names:
                 release = read_release(machine, name)
                 sources = [path for path in release.sources if not self._packages.owner_of(machine.locate(path).path)]

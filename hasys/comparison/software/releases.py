@@ -16,7 +16,7 @@ from typing import NamedTuple
 from hasys.comparison.launchers import LAUNCHER, PYTHON, RUNTIME
 from hasys.comparison.machine import Machine, is_below
 from hasys.comparison.requirements import Invocation
-from hasys.comparison.software import listing
+from hasys.comparison.software import listing, wrappers
 from hasys.comparison.software.digests import hash_file
 from hasys.comparison.software.listing import DIST_INFO
 from hasys.comparison.software.search import MAX_PARTS, NO_PROJECT, NPM_PACKAGE
@@ -24,6 +24,8 @@ from hasys.comparison.units import PROGRAM_PATH, read_unit, split_words
 from hasys.model.package_versions import BUILD_PREFIX
 
 MAX_WORDS, MAX_MODULES = 200, 3
+MAX_WRAPPERS = 2
+"""The number of scripts in a row that are followed to the program."""
 _SYSTEM = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/run", "/snap")
 _VERSION = r"v?(\d[\w.+-]{0,40})"
 _DECLARATIONS = {
@@ -46,9 +48,13 @@ class Release(NamedTuple):
 
 def read_release(machine: Machine, name: str) -> Release:
     """Return the release of the program with this name, which is a unit or an absolute path."""
-    paths = [name] if name.startswith("/") else (find_program(machine, item) for item in _list_commands(machine, name))
-    releases = (_read_path(machine, path) for path in paths if path)
-    return next((release for release in releases if release.version), Release())
+    return next((release for release in _list_releases(machine, name) if release.version), Release())
+
+
+def is_wrapped(machine: Machine, unit: str) -> bool:
+    """Return whether the program that a unit names has no release, so that it may only lead to the real one."""
+    paths = (find_program(machine, command) for command in _list_commands(machine, unit))
+    return not any(_read_path(machine, path).version for path in paths if path)
 
 
 def find_program(machine: Machine, command: Invocation) -> str:
@@ -83,14 +89,32 @@ def find_program(machine: Machine, command: Invocation) -> str:
     return directory if runtime and not has_program and _is_own(machine, directory) else ""
 
 
+def _list_releases(machine: Machine, name: str) -> Iterator[Release]:
+    if name.startswith("/"):
+        return iter([_read_path(machine, name)])
+    return _follow(machine, _list_commands(machine, name), MAX_WRAPPERS)
+
+
+def _follow(machine: Machine, commands: Iterable[Invocation], depth: int) -> Iterator[Release]:
+    """Yield what each command runs. A script without a release comes after the programs that it starts."""
+    for command in commands:
+        if path := find_program(machine, command):
+            release = _read_path(machine, path)
+            if depth and not release.version:
+                yield from _follow(machine, wrappers.list_started(machine, path, command), depth - 1)
+            yield release
+
+
 def _list_commands(machine: Machine, name: str) -> Iterator[Invocation]:
     settings = read_unit(machine, name).settings
     directory = "".join(settings.get("WorkingDirectory", ())).lstrip("-")
     assignments = (word.partition("=") for value in settings.get("Environment", ()) for word in split_words(value))
-    environment = tuple((variable, value) for variable, _, value in assignments)
+    variables = {variable: value for variable, _, value in assignments}
+    for path in settings.get("EnvironmentFile", ()):
+        wrappers.read_variables(machine, path.lstrip("-"), variables)
     for value in settings.get("ExecStart", ()):
         argv = Invocation(tuple(split_words(value.lstrip("-@+!:")))).final_argv
-        yield Invocation(argv, "", directory if directory.startswith("/") else "", environment)
+        yield Invocation(argv, "", directory if directory.startswith("/") else "", tuple(variables.items()))
 
 
 def _look_up(machine: Machine, word: str, search_path: str, directory: str) -> str:

@@ -116,8 +116,63 @@ def test_packaged_or_local_program_has_no_release(tmp_path: Path) -> None:
     assert read_releases(node) == {}
 
 
-def test_processes_show_the_program_behind_a_script_but_not_its_tools(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "script",
+    [
+        "exec /opt/crm-VERSION/run.sh",
+        '/usr/local/bin/forge check\n/opt/crm-VERSION/run.sh "$@" >>/var/log/crm.log 2>&1 &\nwait',
+        'RELEASE=VERSION  # Was 1.1.\nexport APP="/opt/crm-${RELEASE}"\nexec "$APP/run.sh" \\\n  --quiet',
+        'APP=${APP:-/opt/crm-VERSION}; exec 2>&1; exec nohup "$APP"/run.sh',
+        "# exec /opt/crm-1.2/run.sh\ncd /opt/crm-VERSION || exit 1\nMODE=a exec ./run.sh",
+        'cd "$(dirname "$0")"\nif true; then exec ../../../opt/crm-VERSION/run.sh; fi',
+        "while true; do\n  su app -c '/opt/crm-VERSION/run.sh'\n  sleep 1\ndone",
+        "PATH=/opt/crm-VERSION:$PATH\nexec crm",
+        '. /etc/crm.conf\nexec "$SOURCED/run.sh"',
+        'exec "$FROM_UNIT/run.sh"',
+        "exec /usr/local/bin/inner",
+    ],
+)
+def test_wrapper_has_the_release_of_the_program_that_it_starts(tmp_path: Path, script: str) -> None:
+    node = create_node(tmp_path, "EnvironmentFile=-/etc/default/crm\nExecStart=/usr/local/bin/start")
+    files = {
+        "/usr/local/bin/start": f"#!/bin/sh\nset -e\n{script}\n",
+        "/usr/local/bin/inner": "#!/bin/bash\nexec /opt/crm-VERSION/run.sh",
+        "/opt/crm-VERSION/crm": "-> run.sh",
+        "/etc/crm.conf": "SOURCED=/opt/crm-VERSION",
+        "/etc/default/crm": "FROM_UNIT='/opt/crm-VERSION'",
+    }
+    for version in ("1.2", "1.3"):
+        install(node, {k.replace("VERSION", version): v.replace("VERSION", version) for k, v in files.items()})
+        assert read_releases(node) == {"version:app.service": version}
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "/usr/local/bin/forge check\nexec /usr/sbin/appd",
+        "/usr/local/bin/forge check; /usr/sbin/appd | /usr/local/bin/forge log",
+        "exec /usr/sbin/appd --key $(/usr/local/bin/forge key)",
+        "exec $UNKNOWN/usr/local/bin/forge",
+        "exec /usr/local/bin/start\n" * 500,
+        ". /usr/local/bin/start\n" * 500,
+        "A=aa\n" + "A=$A$A\n" * 500 + "exec $A '\0",
+    ],
+    ids=range(7),
+)
+def test_tool_of_a_wrapper_has_no_release(tmp_path: Path, script: str) -> None:
+    install(
+        node := create_node(tmp_path, "ExecStart=/usr/local/bin/start"),
+        {"/usr/local/bin/start": f"#!/bin/sh\n{script}"},
+    )
+    assert read_releases(node) == {}
+
+
+@pytest.mark.parametrize(
+    ("script", "name"), [("exec $(choose)", "/usr/local/bin/board"), ("exec board", "app.service")]
+)
+def test_processes_show_the_program_behind_a_script_but_not_its_tools(tmp_path: Path, script: str, name: str) -> None:
     node = create_node(tmp_path, "ExecStart=/usr/local/bin/start")
+    install(node, {"/usr/local/bin/start": f"#!/bin/sh\n{script}"})
     node.write("/proc/self/mountinfo", "30 1 0:40 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")
     node.write("/sys/fs/cgroup/system.slice/app.service/cgroup.procs", "7\n8\n9\n")
     commands = {7: "/bin/sh /usr/local/bin/start", 8: "/usr/bin/node /usr/local/bin/board", 9: "/usr/local/bin/forge"}
@@ -126,7 +181,7 @@ def test_processes_show_the_program_behind_a_script_but_not_its_tools(tmp_path: 
         node.write(f"/proc/{pid}/status", f"PPid:\t{pid - 1}\n")
         (node.root / f"proc/{pid}/exe").symlink_to(command.split()[0])
         (node.root / f"proc/{pid}/root").symlink_to(node.root)
-    assert read_releases(node) == {"version:/usr/local/bin/board": "1.0.0"}
+    assert read_releases(node) == {f"version:{name}": "1.0.0"}
 
 
 @pytest.mark.parametrize(
