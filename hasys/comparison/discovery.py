@@ -22,7 +22,7 @@ from hasys.comparison.machine import Location, is_below, is_remote
 from hasys.comparison.processes import ProcessUsage, list_main_commands, list_unit_cgroups
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code, is_in_library
-from hasys.comparison.software.releases import find_program, is_wrapped, read_release
+from hasys.comparison.software.releases import COMMIT_SUFFIX, find_program, is_wrapped, read_release
 from hasys.comparison.software.search import SoftwareSearch
 from hasys.comparison.units import PROGRAM_PATH, Unit, read_unit, split_words
 from hasys.model.difference_rules import SOFTWARE_KEY, USER_LOOKUP, VERSION_KEY
@@ -159,18 +159,22 @@ class Discovery:
 
     def add_releases(self, local_paths: Sequence[str]) -> None:
         """Add the release of each unpackaged program that a unit is there to run, and that may migrate the data."""
-        machine, programs = self._machine, (key for key in self.keys if key.startswith("program:"))
+        machine = self._machine
+        programs = [key for key in self.keys if key.startswith("program:")]
+        programs += (key for key in self.keys if key.startswith("file:") and is_code(key))
         has_software = any(key.startswith(SOFTWARE_KEY) for key in self.keys)
         if not (has_software or any(self._is_unpackaged(key.partition(":")[2]) for key in programs)):
             return
         for unit in self._requirements.units:
-            names, own = [unit], read_release(machine, unit)
+            names, seen = [unit], set[tuple[str, ...]]()
             if is_wrapped(machine, unit):  # Only the processes show for certain where a script leads.
                 commands = list_main_commands(machine, list_unit_cgroups(unit), LAUNCHER)
                 paths = (find_program(machine, command) for command in commands)
-                names += (path for path in paths if path and read_release(machine, path) != own)
-            for name in names:
-                release = read_release(machine, name)
+                names += filter(None, paths)
+            for name in (*names, *(name + COMMIT_SUFFIX for name in names)):
+                if (release := read_release(machine, name)).sources in seen:
+                    continue
+                seen.add(release.sources)
                 sources = [path for path in release.sources if not self._packages.owner_of(machine.locate(path).path)]
                 if release.version and any(not is_below(path, *local_paths) for path in sources):
                     self._add(VERSION_KEY + name)

@@ -2,27 +2,33 @@
 
 A program is named by a unit, whose command each node follows for itself, or by a path if only a running process shows
 it. Its release is the version that it declares, or the digest of compiled code. An edit of a script changes neither.
+A program in a Git checkout has a second name, whose release is the commit, because a pull need not change the version.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
+from urllib.parse import unquote, urlsplit
 
 from hasys.comparison.launchers import LAUNCHER, PYTHON, RUNTIME
 from hasys.comparison.machine import Machine, is_below
 from hasys.comparison.requirements import Invocation
-from hasys.comparison.software import listing, wrappers
+from hasys.comparison.software import checkouts, listing, wrappers
 from hasys.comparison.software.digests import hash_file
 from hasys.comparison.software.listing import DIST_INFO
 from hasys.comparison.software.search import MAX_PARTS, NO_PROJECT, NPM_PACKAGE
 from hasys.comparison.units import PROGRAM_PATH, read_unit, split_words
 from hasys.model.package_versions import BUILD_PREFIX
 
+COMMIT_SUFFIX = ":commit"
+"""An older hasys finds no program with such a name, so it reports no release that could differ."""
 MAX_WORDS, MAX_MODULES = 200, 3
 MAX_WRAPPERS = 2
 """The number of scripts in a row that are followed to the program."""
@@ -44,10 +50,16 @@ class Release(NamedTuple):
     """It is empty if the program is missing, or declares no version."""
     sources: tuple[str, ...] = ()
     """The files from which it was read."""
+    tree: str = ""
+    """The real directory of the sources, if the program runs from them and not from an installed or built copy."""
 
 
 def read_release(machine: Machine, name: str) -> Release:
     """Return the release of the program with this name, which is a unit or an absolute path."""
+    if name.endswith(COMMIT_SUFFIX):
+        root = _find_checkout(machine, name.removesuffix(COMMIT_SUFFIX))
+        commit = checkouts.read_commit(machine, root) if root else ""
+        return Release(_name_build(commit), (f"{root}/.git/HEAD",), root) if commit else Release()
     return next((release for release in _list_releases(machine, name) if release.version), Release())
 
 
@@ -87,6 +99,11 @@ def find_program(machine: Machine, command: Invocation) -> str:
         if found := _find_distribution(machine, prefixes, module, (f"\n{module}/", f"\n{module}.py,")):
             return found
     return directory if runtime and not has_program and _is_own(machine, directory) else ""
+
+
+def _find_checkout(machine: Machine, name: str) -> str:
+    roots = (checkouts.find_checkout(machine, release.tree) for release in _list_releases(machine, name))
+    return next(filter(None, roots), "")
 
 
 def _list_releases(machine: Machine, name: str) -> Iterator[Release]:
@@ -166,7 +183,8 @@ def _read_path(machine: Machine, path: str) -> Release:
         versions = [item.removesuffix(DIST_INFO).partition("-")[2] for item in own]
         # A restore leaves the newer directory behind, and pip sometimes the older one, so several tell no order.
         version = _hash_names(versions) if len(versions) > 1 else "".join(versions)
-        return Release(version, tuple(f"{site}/{item}" for item in own))
+        sources = tuple(f"{site}/{item}" for item in own)
+        return Release(version, sources, _find_editable_source(machine, sources[-1]) if sources else "")
     location = machine.locate(path)
     real, (parent, name) = location.path, os.path.split(location.path)
     if location.is_directory:
@@ -187,6 +205,15 @@ def _read_path(machine: Machine, path: str) -> Release:
     return _read_tree(machine, parent, [f"{prefix}/{part}" for part in libraries])
 
 
+def _find_editable_source(machine: Machine, metadata: str) -> str:
+    """Return the real directory to which ``pip install -e`` has pointed a distribution, or ""."""
+    with suppress(ValueError, LookupError, TypeError, RecursionError):
+        origin = json.loads(machine.read_text(f"{metadata}/direct_url.json"))
+        if origin["dir_info"]["editable"]:
+            return machine.locate(unquote(urlsplit(str(origin["url"])).path)).path
+    return ""
+
+
 def _read_tree(machine: Machine, directory: str, libraries: Iterable[str]) -> Release:
     """Return what a directory and its parents declare, or else what Java's archives or their own names tell."""
     parts, package = directory.split("/"), NPM_PACKAGE.match(directory)
@@ -200,7 +227,7 @@ def _read_tree(machine: Machine, directory: str, libraries: Iterable[str]) -> Re
         if (match := pattern.search(machine.read_text(path := f"{parent}/{name}")))
     }
     if declared:
-        return Release("+".join(dict.fromkeys(declared.values())), tuple(declared))
+        return Release("+".join(dict.fromkeys(declared.values())), tuple(declared), directory)
     archives = {
         f"{name} {signature[1]}": location.path
         for library in libraries
@@ -211,7 +238,7 @@ def _read_tree(machine: Machine, directory: str, libraries: Iterable[str]) -> Re
     if archives:
         return Release(_hash_names(archives), (*archives.values(),))
     named = ((match[1], parent) for parent in parents[::-1] if (match := _VERSIONED_NAME.search(parent.split("/")[-1])))
-    return next((Release(version, (parent,)) for version, parent in named), Release())
+    return next((Release(version, (parent,), directory) for version, parent in named), Release(tree=directory))
 
 
 def _hash_program(path: str) -> str:

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.integration.comparison.machines import Node
+from hasys.comparison.collector import GroupRequest
+from hasys.comparison.coverage import GroupState
+from hasys.model.difference_rules import VERSION_KEY
+from tests.integration.comparison.machines import SERVICE, Node
 
 NPM, SITE = "/usr/local/lib/node_modules", "/usr/local/lib/python3.11/dist-packages"
 VENV = "/opt/gw/venv/lib/python3.11/site-packages"
@@ -62,6 +65,12 @@ def install(node: Node, files: Mapping[str, str]) -> None:
             file.symlink_to(content[3:])
         else:
             node.write(path, content, 0o755 if "/bin/" in path or content.startswith("#!") else 0o644)
+
+
+def read_releases(node: Node, local_paths: tuple[str, ...] = ()) -> dict[str, str]:
+    state = GroupState(uid="g", node=node.name, epoch=1, is_running=True, local_paths=local_paths)
+    facts = node.collector.collect({"g": GroupRequest(SERVICE, state=state)}, b"k")["g"].facts
+    return {key: fact.attributes["version"] for key, fact in facts.items() if key.startswith(VERSION_KEY)}
 
 
 def create_pair(root: Path, unit: str) -> tuple[Node, Node]:

@@ -8,12 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.comparison.collector import GroupRequest
-from hasys.comparison.coverage import GroupState
-from hasys.model.difference_rules import VERSION_KEY, NodeFact, assess
+from hasys.model.difference_rules import NodeFact, assess
 from hasys.model.package_versions import is_older_release
-from tests.integration.comparison.machines import SERVICE, Node
-from tests.integration.comparison.software import NPM, SITE, VENV, create_pair, install
+from tests.integration.comparison.machines import Node
+from tests.integration.comparison.software import NPM, SITE, VENV, create_pair, install, read_releases
 
 ELF = "\x7fELF"
 MORE = {
@@ -29,12 +27,6 @@ MORE = {
 UNIT = "/lib/systemd/system/app.service"
 _GATEWAY = {f"{VENV}/Gateway-2.dist-info/RECORD": "gw.py,,\n../../../bin/gwd,,\n"}
 _BOARD = {f"{NPM}/board/package.json": '{"version": "1.0.1"}'}
-
-
-def read_releases(node: Node, local_paths: tuple[str, ...] = ()) -> dict[str, str]:
-    state = GroupState(uid="g", node=node.name, epoch=1, is_running=True, local_paths=local_paths)
-    facts = node.collector.collect({"g": GroupRequest(SERVICE, state=state)}, b"k")["g"].facts
-    return {key: fact.attributes["version"] for key, fact in facts.items() if key.startswith(VERSION_KEY)}
 
 
 def create_node(root: Path, unit: str) -> Node:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+from hasys.comparison.software.checkouts import parse_branch
 from hasys.comparison.software.listing import (
     ALTERNATIVES,
     DATA_DIRECTORIES,
@@ -25,6 +26,7 @@ from hasys.features.protect.steps.preparation.package_choice import split_name
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.protected_paths import check_replicable_path
+from hasys.util.files import read_or_empty
 
 MAX_ENTRIES = 400_000
 MAX_SCANNED_ENTRIES = 20_000
@@ -91,6 +93,37 @@ class FileSurvey:
         elif real:
             self._add_code(real)
         self.programs.update([real] if real else [])
+
+    def add_checkout(self, root: str) -> None:
+        """Add the code of a Git checkout and its commit, which is a release. Call this after everything else.
+
+        A Standby with a clone of its own keeps its settings and other branches. It gets the objects, so Git works.
+        """
+        if root not in self.programs:
+            self.add_software(root)
+        if not (git := self._follow(f"{root}/.git", is_required=False)):
+            return
+        self.optional.discard(git)
+        self._record(git, git, is_required=False)
+        for name in ("config", "shallow", "packed-refs", "refs"):
+            self.add_if_missing(f"{git}/{name}")
+        for path in walk(self._files, f"{git}/objects"):
+            self._record(path, git, is_required=False)
+        names = ["HEAD", "index"]
+        if (branch := parse_branch(os.fsdecode(read_or_empty(Path(git, "HEAD"))))) and f"{git}/refs" in self.entries:
+            names += [branch] if os.path.lexists(f"{git}/{branch}") else [branch, "packed-refs"]
+            # The Standby's file for a branch would hide the packed one, whose directory Git has removed here.
+            for parent in (f"{git}/{parent}" for parent in Path(branch).parents[:-2]):
+                self.entries.setdefault(parent, self.entries[f"{git}/refs"]._replace(path=parent, root=git))
+        for path in (f"{git}/{name}" for name in names):
+            self.add_exactly(path)
+            if path in self.entries:  # As a part of the tree, it could pass for the Standby's own data.
+                self.entries[path] = self.entries[path]._replace(root=path)
+
+    def list_entries(self) -> tuple[Entry, ...]:
+        """Return parents before their content. Commits come last, so that an interrupted copy does not claim one."""
+        order = sorted(self.entries, key=lambda path: ("/.git/" in path, path))
+        return tuple(self.entries[path] for path in order)
 
     def add_other_software(self, path: str) -> None:
         """Add a module that the group may use. A Standby that has it keeps its version, for its other programs."""

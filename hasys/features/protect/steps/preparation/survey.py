@@ -22,6 +22,7 @@ from hasys.comparison.examination import Fact
 from hasys.comparison.machine import Accounts, Machine
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.software.listing import DIST_INFO, list_files
+from hasys.comparison.software.releases import COMMIT_SUFFIX, read_release
 from hasys.comparison.software.search import SoftwareSearch
 from hasys.comparison.units import read_unit
 from hasys.config import NodeConfig
@@ -74,7 +75,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
     needs, managed = _add_resources(needs, own), list_replicated_paths(objects)
     requirements = _build_requirements(needs, own)
     needs = replace(needs, units=tuple(dict.fromkeys(requirements.units)), jobs=requirements.jobs)
-    request = GroupRequest(requirements, tuple(learned), reads_replicas=True)
+    request = GroupRequest(requirements, tuple(learned), reads_replicas=True, finds_releases=True)
     requests = {needs.group: request, "": GroupRequest(Requirements(managed_paths=managed))}
     found = Collector(Machine(), ()).collect(requests, b"")[needs.group]
     present = (key for key in request.keys if key in found.facts and found.facts[key].attributes)
@@ -92,6 +93,9 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
     files = FileSurvey(Files(examiner, (*excluded, "/tmp", "/var/tmp")), inventory)  # noqa: S108  # Only compared.
     mirrored = _add_paths(files, needs, names, examiner.machine)
     _add_software(files, names["software"], SoftwareSearch(examiner.machine, examiner.packages))
+    for name in names["version"]:
+        if name.endswith(COMMIT_SUFFIX) and (root := read_release(examiner.machine, name).tree):
+            files.add_checkout(root)
     # The content of a mount is not surveyed, so the Standby must not take its own files there for leftovers.
     mounts = (
         point
@@ -121,7 +125,7 @@ def survey(config: NodeConfig, needs: Needs, objects: Sequence[pb.Object], learn
         software,
         accounts=described,
         taken_ids=tuple({*(user.pw_uid for user in pwd.getpwall()), *(group.gr_gid for group in grp.getgrall())}),
-        entries=tuple(entry for _, entry in sorted(files.entries.items())),
+        entries=files.list_entries(),
         mirrored=tuple(mirrored),
         programs=tuple(sorted(files.programs)),
         optional=tuple(
