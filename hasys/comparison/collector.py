@@ -22,10 +22,9 @@ from hasys.comparison.packages import open_database
 from hasys.comparison.requirements import Requirements
 from hasys.comparison.software.digests import CACHE_DIRECTORY, SoftwareDigests
 from hasys.comparison.software.listing import is_in_library
-from hasys.comparison.software.releases import COMMIT_SUFFIX, read_release
 from hasys.comparison.write_watch import UNKNOWN_WRITER, WriteWatch
 from hasys.model.coded_messages import msg
-from hasys.model.difference_rules import SOFTWARE_KEY, VERSION_KEY
+from hasys.model.difference_rules import SOFTWARE_KEY
 from hasys.model.value_class import value_class
 from hasys.util import commands
 
@@ -203,8 +202,6 @@ class Collector:
         local_paths = request.state.local_paths if request.state else ()
         if (request.state or request.finds_releases) and request.requirements.keeps_data:
             discovery.add_releases(local_paths)
-        if request.state:
-            self._excuse_first_commits(discovery, request.state)
         defects = self._add_projects(discovery, request)
         jobs = None
         if request.state or request.requirements.jobs or request.requirements.has_jobs:
@@ -227,17 +224,6 @@ class Collector:
             examined |= {key: fact for key in keys if (fact := jobs.examine(key, request.state.node)) is not None}
         facts = {key: fact for key, fact in (examined | defects).items() if fact is not None}
         return GroupResult(facts, {key: is_required for key, is_required in discovery.keys.items() if key in facts})
-
-    def _excuse_first_commits(self, discovery: Discovery, state: GroupState) -> None:
-        """Make another commit only notable until the group moves or a commit changes, as no node is refused before.
-
-        An older hasys repaired the code without the commit, so equal nodes can begin with different ones.
-        """
-        record = self._records.get(state.uid)
-        for key in [key for key in discovery.keys if key.startswith(VERSION_KEY) and key.endswith(COMMIT_SUFFIX)]:
-            current = f"{state.epoch} {read_release(self._machine, key.removeprefix(VERSION_KEY)).version}"
-            discovery.keys[key] = has_changed = record.first_commits.get(key, current) != current
-            record.first_commits = {**record.first_commits, key: "" if has_changed else current}
 
     def _add_projects(self, discovery: Discovery, request: GroupRequest) -> dict[str, Fact]:
         """Add the keys of the Compose projects that run here, and return the facts that only this node has."""

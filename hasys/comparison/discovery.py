@@ -22,10 +22,10 @@ from hasys.comparison.machine import Location, is_below, is_remote
 from hasys.comparison.processes import ProcessUsage, list_main_commands, list_unit_cgroups
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.software.listing import DATA_DIRECTORIES, LIBRARY_DIRECTORIES, is_code, is_in_library
-from hasys.comparison.software.releases import COMMIT_SUFFIX, find_program, is_wrapped, read_release
+from hasys.comparison.software.releases import find_program, is_wrapped, read_release
 from hasys.comparison.software.search import SoftwareSearch
 from hasys.comparison.units import PROGRAM_PATH, Unit, read_unit, split_words
-from hasys.model.difference_rules import SOFTWARE_KEY, USER_LOOKUP, VERSION_KEY
+from hasys.model.difference_rules import COMMIT_SUFFIX, SOFTWARE_KEY, USER_LOOKUP, VERSION_KEY
 
 MAX_KEYS = 1500
 """The number of dependencies that one node discovers for one group."""

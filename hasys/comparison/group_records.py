@@ -57,8 +57,6 @@ class GroupRecord:
     """The local services that the group uses."""
     keys: tuple[str, ...] = ()
     """What any node has discovered. A backup on a Standby cannot see what the group's processes have loaded."""
-    first_commits: Mapping[str, str] = field(default_factory=dict)
-    """The epoch and the commit with which each key for a checkout was found, or "" once either has changed."""
 
 
 class GroupRecords:

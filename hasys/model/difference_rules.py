@@ -28,6 +28,8 @@ SOFTWARE_KEY = "software:"
 """The prefix of the keys for programs that no package provides."""
 VERSION_KEY = "version:"
 """The prefix of the keys for the release of such a program, which the data records."""
+COMMIT_SUFFIX = ":commit"
+"""The end of such a key if the release is the commit of the program's Git checkout."""
 USER_LOOKUP, LOOKUP_SEPARATOR = "lookup:users", "; "
 """The key for the way in which users are looked up, and the separator of the settings in its value."""
 DIRECTORY_SERVER = re.compile(r"(slapd|dirsrv@.+)\.service")
@@ -84,7 +86,9 @@ def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]
     if first == second:
         return True
     if key.startswith(("uid:", "gid:", "password:", VERSION_KEY)) and not (first and second):
-        return True  # The key of the user, the group or the program reports that it is missing.
+        # The key of the user, the group or the program reports that it is missing. But nothing else shows that a
+        # Standby lacks the commit, without which its code could not be recognized as too old.
+        return not (key.startswith(VERSION_KEY) and key.endswith(COMMIT_SUFFIX))
     if key.startswith("password:"):
         return first.get("value") == second.get("value")
     if key.startswith("data:") and "files" in first:

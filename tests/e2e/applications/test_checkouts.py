@@ -30,6 +30,7 @@ systemctl enable shop
 """
 _PULL = """set -e; export HOME=/root; cd /root/shop; echo 'FORMAT = {0}' >schema.py; rm -f legacy.py
 git commit -qam next; git -C /opt/shop pull -q; git -C /opt/shop gc -q; systemctl restart shop"""
+_COMMIT = "git -C /opt/shop rev-parse HEAD | cut -c-10"
 _CLIENT = f"curl -fsm 2 {VIP}:8001"
 
 
@@ -50,7 +51,7 @@ def test_failover_never_runs_the_commit_before_a_pull(images: Images) -> None:
 
         office["n1"].run(_PULL.format(3))
         office.wait_success("n1", f"{_CLIENT} | grep 'code=3 data=3'")
-        office.wait_success("n1", "hasys status | grep 'not redundant'")
+        office.wait_success("n1", f'hasys events -o json | grep "has a copy.*:commit build-$({_COMMIT})"')
         office["n1"].power_off()
-        refusal = "hasys status 2>&1 | tr -s ' \\n' ' ' | grep 'hasys data downgrade app'"
-        assert "code=2" not in office.wait_success("n2", f"{_CLIENT} || {refusal}")
+        assert office.wait_success("n2", _CLIENT).strip() == "code=3 data=3"
+        assert "next" in office["n2"].run("git -C /opt/shop fsck && git -C /opt/shop log -1").output

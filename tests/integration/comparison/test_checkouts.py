@@ -10,14 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from hasys.comparison.collector import Collector, GroupRequest
-from hasys.comparison.coverage import GroupState
 from hasys.comparison.machine import Machine
 from hasys.comparison.software.releases import read_release
 from hasys.features.protect.steps.preparation.file_copy import copy_files
 from hasys.features.protect.steps.preparation.file_survey import FileSurvey
+from hasys.model.difference_rules import NodeFact, assess
 from hasys.reconciler.upgrades.programs import DataRelease
-from tests.integration.comparison.machines import SERVICE, Node
+from tests.integration.comparison.machines import Node
 from tests.integration.comparison.software import NPM, VENV, create_pair, install, read_releases
 from tests.support.offered_tree import Source
 from tests.support.surveyed_files import NO_PACKAGES, open_files, write
@@ -125,23 +124,9 @@ def test_checkout_without_a_commit_or_in_local_paths_has_no_release(tmp_path: Pa
     assert KEY not in read_releases(node)
 
 
-@pytest.mark.parametrize("change", ["commit", "move"])
-def test_other_commit_is_breaking_once_a_node_can_be_refused(tmp_path: Path, change: str) -> None:
-    node, shop = create_node(tmp_path)
-    state = GroupState(uid="g", node=node.name, epoch=4)
-
-    def is_required(state: GroupState) -> bool:
-        collector = Collector(Machine(str(node.root), node.accounts), (), tmp_path)  # The agent restarts each time.
-        return collector.collect({"g": GroupRequest(SERVICE, state=state)}, b"k")["g"].discovered[KEY]
-
-    assert (is_required(state), is_required(state)) == (False, False)
-    if change == "commit":
-        commit(shop, {})
-        assert is_required(state)
-        git(shop, "checkout", "HEAD^")
-    else:
-        state = replace(state, epoch=5)
-    assert is_required(state)
+@pytest.mark.parametrize("other", [{}, {"version": "build-2"}])
+def test_standby_without_the_commit_is_not_redundant(other: dict[str, str]) -> None:
+    assert assess(KEY, NodeFact("n1", {"version": "build-1"}, {}), NodeFact("n2", other, {})).is_breaking
 
 
 def offer(root: Path) -> Source:

@@ -22,7 +22,7 @@ from hasys.comparison.examination import Fact
 from hasys.comparison.machine import Accounts, Machine
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.comparison.software.listing import DIST_INFO, list_files
-from hasys.comparison.software.releases import COMMIT_SUFFIX, read_release
+from hasys.comparison.software.releases import read_release
 from hasys.comparison.software.search import SoftwareSearch
 from hasys.comparison.units import read_unit
 from hasys.config import NodeConfig
@@ -41,7 +41,7 @@ from hasys.features.protect.steps.preparation.file_survey import FileSurvey
 from hasys.features.protect.steps.preparation.inventory import Inventory, read_inventory, read_platform
 from hasys.features.protect.steps.preparation.package_choice import choose_packages, list_unrelated, split_name
 from hasys.features.protect.workflow.preparation import list_replicated_paths
-from hasys.model.difference_rules import USER_LOOKUP
+from hasys.model.difference_rules import COMMIT_SUFFIX, USER_LOOKUP
 from hasys.model.preparation import Needs
 from hasys.model.protected_paths import check_replicable_path, is_within
 from hasys.resources.registry import implementation_of
