@@ -100,16 +100,19 @@ class VersionHook:
             wrappers.cover(script, wrapper)
 
     def advise_on_unwrapped(self) -> None:
-        """``dpkg -i`` unpacks and configures in one run, so the hook had no script to wrap."""
+        """``dpkg -i`` unpacks and configures in one run, so the hook had no script to wrap.
+
+        On a Standby, a script then lacks the data. On the Active, it cannot start a database that the run has stopped.
+        """
         for name in self._list_unfinished():
-            if not any(self._started[scope.name] for scope in self._find_scopes(name)):
-                self._on_message(
-                    msg(
-                        "package_hook.configure_again",
-                        "if {package} has failed because its data is on the Active, run 'dpkg --configure -a'",
-                        package=name,
-                    )
+            self._on_message(
+                msg(
+                    "package_hook.configure_again",
+                    "if {package} has failed because it could not reach its data or its database, run "
+                    "'dpkg --configure -a'",
+                    package=name,
                 )
+            )
 
     def _list_unfinished(self) -> Mapping[str, Installed]:
         own = {name: self._installed[name] for names in self._packages.values() for name in names}

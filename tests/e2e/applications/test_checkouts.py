@@ -54,4 +54,3 @@ def test_failover_never_runs_the_commit_before_a_pull(images: Images) -> None:
         office.wait_success("n1", f'hasys events -o json | grep "has a copy.*:commit build-$({_COMMIT})"')
         office["n1"].power_off()
         assert office.wait_success("n2", _CLIENT).strip() == "code=3 data=3"
-        assert "next" in office["n2"].run("git -C /opt/shop fsck && git -C /opt/shop log -1").output

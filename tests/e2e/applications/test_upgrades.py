@@ -136,7 +136,9 @@ def test_takeover_without_a_repository_installs_the_copy_of_the_package(images: 
         )
         ledger.protect("ledger mariadb")
         ledger.publish("2 mariadb-server", "n1")
-        office.sh("n1", "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/updates/*.deb")
+        failed = office.sh("n1", "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/updates/*.deb", check=False)
+        assert has_message(" ".join(failed.output.split()), "package_hook.configure_again")
+        office.sh("n1", "DEBIAN_FRONTEND=noninteractive dpkg --configure -a")
         ledger.check("n1", 2)
         office.wait_success("n1", "hasys events -o json | grep 'has a copy.*ledger 2'")
         assert ledger.version("n2") == "1"
