@@ -10,7 +10,7 @@ from hasys.comparison import config_text, local_servers, pins, script_text, user
 from hasys.comparison.examination import References
 from hasys.comparison.machine import Machine
 from hasys.comparison.packages import Package
-from hasys.comparison.software import listing
+from hasys.comparison.software import listing, releases
 from hasys.features.protect.steps.preparation.directory_service import add_ldap
 from hasys.features.protect.steps.proof import own_address, request_choice, web_sites
 from hasys.features.protect.steps.services import path_selection, service_links, service_survey
@@ -52,6 +52,8 @@ PROGRAMS = [
     b"/usr/bin/env PATH=/opt/a/bin:. nice -n 5 python3 -m a.b -cp lib/*:../a.jar main.js 'x y'",
     b'a/__init__.py,sha256=x,1\n"a,b.py",,\n../../../bin/a,,\na-1.dist-info/RECORD,,\n',
     b'#!/usr/bin/env -S python3 -u\n{"version": "1.0.0", "dependencies": {"@a/b": "1"}}\n/opt/a/src\n',
+    b'#!/bin/sh\ncd "$(dirname "$0")"\n. ./start\nA=${A:-$(cd /opt/a && pwd)}\nexec "$A/start" `id` 2>&1 | cat\n',
+    b"ref: refs/heads/a\n",
 ]
 
 
@@ -135,7 +137,7 @@ def database_settings(data: bytes) -> None:
 
 
 def unpackaged_programs(data: bytes) -> None:
-    """Use the input as a unit's command, as the script that it starts, and as the files of npm and pip."""
+    """Use the input as a unit's command, as the script that it starts, and as the files of npm, pip and Git."""
     assert not any(name.startswith("/") or ".." in name.split("/") for name in listing.parse_record(data))
     node, text = Node(scratch.path("programs"), "n1", "192.0.2.1"), data.decode(errors="replace")
     site, package = "/usr/local/lib/python3.11/dist-packages", "/usr/local/lib/node_modules/a"
@@ -148,3 +150,8 @@ def unpackaged_programs(data: bytes) -> None:
         node.write(path, text, 0o755)
     node.write("/opt/a/venv/pyvenv.cfg", text)
     node.collect()
+    node.write("/lib/systemd/system/b.service", "[Service]\nEnvironmentFile=/opt/a/start\nExecStart=/opt/a/start\n")
+    for name in ("start", ".git/HEAD", ".git/packed-refs"):
+        node.write(f"/opt/a/{name}", text, 0o755)
+    for name in ("app.service", "b.service", "b.service:commit"):
+        releases.read_release(Machine(str(node.root)), name)

@@ -24,11 +24,12 @@ from hasys.comparison.software import checkouts, listing, wrappers
 from hasys.comparison.software.digests import hash_file
 from hasys.comparison.software.listing import DIST_INFO
 from hasys.comparison.software.search import MAX_PARTS, NO_PROJECT, NPM_PACKAGE
+from hasys.comparison.software.wrappers import MAX_WORDS
 from hasys.comparison.units import PROGRAM_PATH, read_unit, split_words
 from hasys.model.difference_rules import COMMIT_SUFFIX
 from hasys.model.package_versions import BUILD_PREFIX
 
-MAX_WORDS, MAX_MODULES = 200, 3
+MAX_MODULES = 3
 MAX_WRAPPERS = 2
 """The number of scripts in a row that are followed to the program."""
 _SYSTEM = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/run", "/snap")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import dropwhile, groupby, islice
@@ -16,6 +17,8 @@ from hasys.comparison.units import PROGRAM_PATH
 from hasys.model.shell_variables import MAX_PATH_CHARS, substitute
 
 MAX_SCRIPT_BYTES, MAX_COMMANDS, MAX_EXECS = 64 << 10, 1000, 8
+MAX_WORDS, MAX_VARIABLES, MAX_SOURCED = 200, 1000, 16
+"""Without these limits, the work would be the product of two parts of a script."""
 _OWN_PATH = r'"?\$(?:0|\{0\}|\{BASH_SOURCE(?:\[0\])?\})"?'
 _OWN_DIRECTORY = re.compile(rf'\$\(dirname (?:{_OWN_PATH}|"?\$\((?:readlink -f|realpath) {_OWN_PATH}\)"?)\)')
 _PRINTED_DIRECTORY = re.compile(r'\$\(cd "?([\w/.+@-]{1,4096})"?([\w/.]{0,99}) ?(?:&&|;) ?pwd\)')
@@ -34,20 +37,21 @@ def list_started(machine: Machine, path: str, caller: Invocation) -> list[Invoca
     """
     if not is_shell_script(path, text := _read(machine, path)):
         return []
-    text = _OWN_DIRECTORY.sub(lambda _: os.path.dirname(path), text)
+    text = _OWN_DIRECTORY.sub(lambda _: os.path.dirname(path), text, count=MAX_WORDS)
     variables, directory = {"PATH": PROGRAM_PATH, **dict(caller.environment)}, caller.directory or "/"
-    execs, last = list[Invocation](), list[Invocation]()
+    execs, last, sourced = deque[Invocation](maxlen=MAX_EXECS), list[Invocation](), 0
     for words in islice(_split_commands(_PRINTED_DIRECTORY.sub(r"\1\2", text)), MAX_COMMANDS):
         name, *arguments = _assign(words, variables) or [""]
         if name in (".", "source") and arguments:
-            read_variables(machine, os.path.join(directory, arguments[0]), variables)
+            if (sourced := sourced + 1) <= MAX_SOURCED:
+                read_variables(machine, os.path.join(directory, arguments[0]), variables)
         elif name == "cd" and arguments:
             directory = os.path.normpath(os.path.join(directory, arguments[-1]))[:MAX_PATH_CHARS]
         elif name == "exec":
             execs += [Invocation(tuple(arguments), "", directory, tuple(variables.items()))] if arguments else []
         elif name and name not in _EPILOGUE:
             last = [Invocation((name, *arguments), "", directory, tuple(variables.items()))]
-    return execs[-MAX_EXECS:] or last
+    return list(execs) or last
 
 
 def read_variables(machine: Machine, path: str, variables: dict[str, str]) -> None:
@@ -84,11 +88,16 @@ def _split_commands(text: str) -> Iterator[list[str]]:
 def _assign(words: list[str], variables: dict[str, str]) -> list[str]:
     """Carry out the assignments with which a command begins, and return its other words without variables."""
     rest = list[str]()
-    for word in words:
-        text = substitute(_DEFAULT.sub(lambda match: variables.get(match[1]) or match[2], word), variables.get)
+    for word in words[:MAX_WORDS]:
+        # Only substitute() limits the length of the result.
+        chosen = _DEFAULT.sub(lambda match: f"${{{match[1]}}}" if variables.get(match[1]) else match[2], word)
+        text = substitute(chosen, variables.get)
         if not rest and _ASSIGNMENT.match(word):
             name, _, value = text.partition("=")
-            variables[name] = value[:MAX_PATH_CHARS]
+            if name in variables or len(variables) < MAX_VARIABLES:
+                variables[name] = value[:MAX_PATH_CHARS]
         else:  # A variable can hold a whole command.
             rest += text.split() if word.startswith("$") else [text]
-    return rest
+            if len(rest) >= MAX_WORDS:
+                break
+    return rest[:MAX_WORDS]

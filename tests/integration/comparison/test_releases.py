@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import shutil
+import tracemalloc
 from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
+from hasys.comparison.machine import Machine
+from hasys.comparison.requirements import Invocation
+from hasys.comparison.software.wrappers import list_started
 from hasys.model.difference_rules import NodeFact, assess
 from hasys.model.package_versions import is_older_release
 from tests.integration.comparison.machines import Node
@@ -157,6 +161,32 @@ def test_tool_of_a_wrapper_has_no_release(tmp_path: Path, script: str) -> None:
         {"/usr/local/bin/start": f"#!/bin/sh\n{script}"},
     )
     assert read_releases(node) == {}
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"A={'x' * 4000}\nexec " + "${A-}" * 5000,
+        f"A='{'x ' * 2000}'\nexec " + "$A " * 2000,
+        "".join(f"a{number}= " for number in range(3000)) + "\nexec a" * 200,
+    ],
+    ids=["defaults", "words", "variables"],
+)
+def test_wrapper_takes_little_memory(tmp_path: Path, script: str) -> None:
+    (tmp_path / "start").write_text(script)
+    tracemalloc.start()
+    try:
+        assert list_started(Machine(str(tmp_path)), "/start", Invocation(()))
+        assert tracemalloc.get_traced_memory()[1] < 10 << 20
+    finally:
+        tracemalloc.stop()
+
+
+def test_wrapper_reads_few_files(tmp_path: Path) -> None:
+    (tmp_path / "start").write_text(". /more\n" * 500 + "exec $A")
+    (tmp_path / "more").write_text("A=x$A")
+    (command,) = list_started(Machine(str(tmp_path)), "/start", Invocation(()))
+    assert command.argv[0].count("x") < 20
 
 
 @pytest.mark.parametrize(
