@@ -1,5 +1,6 @@
 """Copy a new release beside the old one, and install it later without the source."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,15 @@ async def test_later_settings_stay(tmp_path: Path) -> None:
     assert plan.replaced == [f"{root}/main.js"]
     await copy_files(plan, files, print)
     assert read_tree(root) == NEW | later
+
+
+async def test_directory_that_was_deleted_later_is_created_for_the_copied_files(tmp_path: Path) -> None:
+    source = Source(root := write(tmp_path / "app", new := {"main.js": "2", "pages/en/a.html": "2"}))
+    write(root, dict.fromkeys(new, "1"))
+    await (files := CopiedFiles(tmp_path / "copy")).fetch(source.blueprint, source.plan(), source)
+    shutil.rmtree(root / "pages")
+    await copy_files(files.restrict(source.plan()), files, print)
+    assert read_tree(root) == new
 
 
 async def test_later_code_prevents_the_installation(tmp_path: Path) -> None:

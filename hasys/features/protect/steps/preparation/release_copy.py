@@ -72,7 +72,9 @@ class CopiedFiles(Reader):
                 raise explain_incomplete(str(self._locate(entry.path)))
             if not digest and is_code(entry):
                 raise explain_incomplete(entry.path)
-        written = [item for item in plan.written if item.path in digests and (digests[item.path] or item.type != FILE)]
+        paths = {e.path for e in plan.written if e.path in digests and (digests[e.path] or e.type != FILE)}
+        paths |= {str(parent) for path in paths for parent in Path(path).parents}  # One may have been deleted since.
+        written = [item for item in plan.written if item.path in paths]
         gone, places = set(removed), {plan.locations[entry.path] for entry in written}
         return replace(
             plan,
