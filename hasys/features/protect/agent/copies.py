@@ -51,7 +51,7 @@ def find_lag(group: pb.Group, node: str) -> Lag | None:
         for item in own
         for name in (active, node)
     ]
-    name = offer_prefix(group.metadata.name) + _digest(group.metadata.uid, group.metadata.generation, facts)
+    name = offer_prefix(group.metadata.name) + digest(group.metadata.uid, group.metadata.generation, facts)
     return Lag(group.metadata.uid, name, releases, packages) if releases or packages else None
 
 
@@ -60,10 +60,10 @@ def list_lags(group: pb.Group) -> dict[str, Lag]:
 
 
 def offer_prefix(group: str) -> str:
-    return f"release-{_digest(group)}-"
+    return f"release-{digest(group)}-"
 
 
-def _digest(*parts: object) -> str:
+def digest(*parts: object) -> str:
     return hashlib.sha256(ascii(parts).encode()).hexdigest()[:16]
 
 
@@ -74,13 +74,13 @@ class Index:
     lag: Lag
     has_run: bool = False
     """Whether the Active had started these releases when it offered them."""
-    began_at: float = 0.0
-    """When the last attempt to install the copy put the former files into the quarantine, or 0 before the first."""
+    quarantined: str = ""
+    """A digest of the former files that the last attempt to install the copy has found, or "" before the first."""
 
     @property
     def is_unfinished(self) -> bool:
         """Whether the node may have a mixture of releases."""
-        return bool(self.began_at)
+        return bool(self.quarantined)
 
 
 def read_index(directory: Path) -> Index | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 import os
 import shutil
 import time
@@ -117,7 +116,7 @@ class ReleaseJob:
         began = time.time()
         blueprint = survey(self._config, add_differences(Needs(self._name, self._config.name), views), self._objects)
         for entry in filter(release_copy.is_code, blueprint.entries):
-            if _has_changed(entry.path, began - QUIET_SECONDS, until=time.time()):
+            if _has_changed(entry.path, began - QUIET_SECONDS, time.time()):
                 raise Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=entry.path))
         # A Standby keeps this on its disk, so it gets neither passwords nor the answers to the packages' questions.
         software = Software(blueprint.software.platform, blueprint.software.packages)
@@ -209,11 +208,11 @@ class ReleaseJob:
                 self._check_other_groups(plan)
             if obstacles := list(check_space(plan, 0, self._config.data_dir / QUARANTINE_DIRECTORY)):
                 raise Refused(join_texts("; ", obstacles))
-            # Each repetition would otherwise fill the quarantine with the same files.
-            began, kept = time.time(), list[str]()
-            paths = [path for path in (*plan.replaced, *plan.removed) if _has_changed(path, index.began_at)]
-            quarantine(self._config, blueprint.needs, paths, kept.append)
-            copies.write_index(self._directory, replace(index, began_at=began))
+            paths, kept = [*plan.replaced, *plan.removed], list[str]()
+            state = copies.digest([(path, sorted((plan.signatures or {})[path])) for path in paths])
+            if state != index.quarantined:  # Each repetition would otherwise fill the quarantine with the same files.
+                quarantine(self._config, blueprint.needs, paths, kept.append)
+                copies.write_index(self._directory, replace(index, quarantined=state))
             grpc_event_loop.run(apply_files(blueprint, plan, files, print))
             copies.write_index(self._directory, None)  # The copy must not undo an administrator's later downgrade.
         versions = texts.list_versions(index.lag.releases)
@@ -238,11 +237,10 @@ def _remove(directory: Path) -> None:
     shutil.rmtree(directory, ignore_errors=True)
 
 
-def _has_changed(path: str, since: float, until: float = math.inf) -> bool:
-    """Return whether anything at or below a path has changed in this time. ``until`` allows for a clock set back."""
-    inner = (f"{parent}/{name}" for parent, _, names in os.walk(path) for name in names)
+def _has_changed(path: str, since: float, until: float) -> bool:
+    """Return whether a file has changed in this time. ``until`` allows for a clock that was set back."""
     try:
-        return any(since <= os.lstat(name).st_ctime <= until for name in (path, *inner))
+        return since <= os.lstat(path).st_ctime <= until
     except FileNotFoundError:
         return True
 

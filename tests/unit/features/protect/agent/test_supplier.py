@@ -148,7 +148,7 @@ async def test_only_a_lasting_failure_to_copy_is_reported(monkeypatch: pytest.Mo
 
 async def test_unfinished_installation_prevents_the_start_and_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
     async with running("n2", monkeypatch) as node:
-        node.disk["app"], node.problem = Index(find_lag(node.group, "n2"), began_at=1.0), "disk full"
+        node.disk["app"], node.problem = Index(find_lag(node.group, "n2"), quarantined="1"), "disk full"
         node.compare("2.0", "2.0")
         await node.resume()
         assert has_message(await node.install("app", {}), "release_copy.unfinished")

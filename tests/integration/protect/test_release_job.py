@@ -1,0 +1,61 @@
+"""Repeat the installation of a copy that was interrupted."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import anyio
+import pytest
+
+from hasys.features.protect.agent import copies
+from hasys.features.protect.steps.preparation import release_job
+from hasys.features.protect.steps.preparation.release_copy import CopiedFiles
+from hasys.model.errors import Refused
+from hasys.reconciler.upgrades.installer import copy_directory
+from hasys.reconciler.upgrades.requests import Request
+from tests.support.offered_tree import Source
+from tests.support.surveyed_files import write
+
+NEEDED = {"shop.service": "2"}
+
+
+class Standby:
+    """A node with a copy, whose installation fails once the quarantine has the former files."""
+
+    def __init__(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.config = SimpleNamespace(name="n2", data_dir=tmp_path, run_dir=tmp_path)
+        self.copy, self.quarantined = copy_directory(self.config, "web"), list[str]()
+        source = Source(write(tmp_path / "app", {"main.js": "2"}))
+        write(tmp_path / "app", {"main.js": "1"})
+        self.copy.mkdir(parents=True)
+        anyio.run(CopiedFiles(self.copy / "files").fetch, source.blueprint, source.plan(), source)
+        copies.write_index(self.copy, copies.Index(copies.Lag("1", "offer", NEEDED)))
+        monkeypatch.setattr(release_job.persistent_object_cache, "read_objects", lambda _: [])
+        monkeypatch.setattr(release_job.ReleaseJob, "_plan", lambda *_: source.plan())
+        monkeypatch.setattr(release_job, "quarantine", self._quarantine)
+        monkeypatch.setattr(release_job, "apply_files", self._fail)
+
+    def run(self, action: str) -> None:
+        release_job.ReleaseJob(self.config, Request(action, "web", versions=NEEDED)).run()
+
+    def fail_to_install(self) -> None:
+        with pytest.raises(Refused, match="interrupted"):
+            self.run(copies.INSTALL)
+
+    def _quarantine(self, config: object, needs: object, paths: list[str], on_progress: object) -> None:
+        self.quarantined += (Path(path).read_text() for path in paths)
+
+    def _fail(self, *_: object) -> None:
+        raise OSError("interrupted")
+
+
+def test_repetition_keeps_the_files_that_were_moved_into_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    own, node = write(tmp_path / "own", {"main.js": "own"}), Standby(tmp_path, monkeypatch)
+    node.fail_to_install()
+    node.fail_to_install()
+    assert node.quarantined == ["1"]
+    (tmp_path / "app").rename(tmp_path / "broken")
+    own.rename(tmp_path / "app")
+    node.fail_to_install()
+    assert node.quarantined == ["1", "own"]
