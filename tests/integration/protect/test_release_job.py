@@ -59,3 +59,10 @@ def test_repetition_keeps_the_files_that_were_moved_into_place(tmp_path: Path, m
     own.rename(tmp_path / "app")
     node.fail_to_install()
     assert node.quarantined == ["1", "own"]
+
+
+def test_unfinished_copy_is_not_discarded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (node := Standby(tmp_path, monkeypatch)).fail_to_install()
+    node.run(copies.DISCARD)
+    assert (index := copies.read_index(node.copy)) is not None
+    assert index.is_unfinished

@@ -221,6 +221,8 @@ class ReleaseJob:
 
     def _discard(self) -> None:
         with suppress(FileNotFoundError), lock_directory(self._directory.parent), self._changing():
+            if (index := copies.read_index(self._directory)) and index.is_unfinished:
+                return  # A takeover has come first, and only the index keeps its mixture from starting.
             _remove(self._directory)
             shutil.rmtree(self._directory.parent)
 
