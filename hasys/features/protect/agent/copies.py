@@ -101,3 +101,8 @@ def list_copies(config: NodeConfig) -> dict[str, Index | None]:
     """Return the groups that have a copy or its remains."""
     groups = records.list_names(config.data_dir / installer.COPIES)
     return {group: read_index(installer.copy_directory(config, group)) for group in groups}
+
+
+def list_offers(config: NodeConfig) -> set[str]:
+    """Return the names of this node's offers. Their archives outlast a reboot."""
+    return {name for parent in (config.run_dir, config.data_dir) for name in records.list_names(parent / "offers")}

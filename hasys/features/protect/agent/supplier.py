@@ -14,7 +14,8 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds import Ref
-from hasys.features.protect.agent.copies import DISCARD, FETCH, INSTALL, OFFER, Index, find_lag, list_copies, list_lags
+from hasys.features.protect.agent import copies
+from hasys.features.protect.agent.copies import DISCARD, FETCH, INSTALL, OFFER, Index, find_lag, list_lags
 from hasys.model.coded_messages import join_texts, msg
 from hasys.reconciler.upgrades import installer, requests
 from hasys.reconciler.upgrades.requests import Outcome, Request
@@ -57,8 +58,7 @@ class ReleaseSupplier:
     def __init__(self, agent: Components) -> None:
         self._agent, self._cache, self._node = agent, agent.cache, agent.node
         self._copies: dict[str, Index | None] = {}
-        self._offering: set[str] = set()
-        """The groups for which an offer may exist."""
+        self._offers: set[str] = set()
         self._unobserved: set[str] = set()
         """The groups for which a job may be installing unseen. The next job waits for it."""
         self._tasks: dict[str, _Task] = {}
@@ -87,13 +87,17 @@ class ReleaseSupplier:
         self._unobserved = {group for group, copy in self._copies.items() if copy}
 
     async def _load(self) -> None:
-        self._copies = await to_thread.run_sync(list_copies, self._agent.config, abandon_on_cancel=True)
+        self._copies = await to_thread.run_sync(copies.list_copies, self._agent.config, abandon_on_cancel=True)
+        self._offers = await to_thread.run_sync(copies.list_offers, self._agent.config, abandon_on_cancel=True)
+
+    def _find_offers(self, group: str) -> set[str]:
+        return {name for name in self._offers if name.startswith(copies.offer_prefix(group))}
 
     async def run(self) -> None:
         """Follow the groups until cancelled. Nothing here changes a program, so maintenance mode does not stop it."""
         while True:
             now, former, self._tasks = anyio.current_time(), self._tasks, {}
-            for name in {*self._cache.groups, *self._copies, *self._offering, *former}:
+            for name in {*self._cache.groups, *self._copies, *former}:
                 task, (action, cause) = former.get(name), self._choose(name)
                 if task is None or not (task.is_running or (task.action, task.cause) == (action, cause)):
                     task = _Task(action, cause, now, now + DELAYS[action]) if action else None
@@ -116,26 +120,23 @@ class ReleaseSupplier:
         if self._cache.stale or not self._cache.synced or (is_member and not is_started):
             return "", None
         is_active = group.status.assignment.node == self._node
-        offers = [lag.offer for lag in list_lags(group).values()] if scope and is_active else []
-        if offers or name in self._offering:
+        offers = {lag.offer for lag in list_lags(group).values()} if scope and is_active else set()
+        if offers or self._find_offers(name):
             return OFFER, offers
         if lag := find_lag(group, self._node) if scope else None:
             return ("", None) if copy and copy.lag == lag else (FETCH, lag.offer)
         return (DISCARD, None) if name in self._copies else ("", None)
 
     async def _carry_out(self, group: str, task: _Task) -> None:
-        if task.action == OFFER:
-            self._offering.add(group)
         problem = (await self._run_job(Request(task.action, group))).problem
         now, task.is_running = anyio.current_time(), False
+        # A job that has succeeded is still due if it saw an older status.
+        task.due, task.pause = now + task.pause, min(task.pause * 1.5, MAX_RETRY_SECONDS)
         if not problem:
-            # An offer ends by itself. Any other action is due again only if the job saw an older status.
-            task.due = now + (LIFETIME_SECONDS / 2 if task.action == OFFER else task.pause)
-            if task.action == OFFER and not task.cause:
-                self._offering.discard(group)
+            if task.action == OFFER and task.cause == self._find_offers(group):
+                task.due = now + LIFETIME_SECONDS / 2  # An offer ends by itself.
             return
         log.info("%s: the job '%s' for a copy of the software has failed: %s", group, task.action, problem)
-        task.due, task.pause = now + task.pause, min(task.pause * 1.5, MAX_RETRY_SECONDS)
         is_lasting = task.action == INSTALL or now - task.since > QUIET_FAILURE_SECONDS
         if is_lasting and task.action != DISCARD and not task.has_warned:
             task.has_warned = True

@@ -81,9 +81,9 @@ class ReleaseJob:
     def _offer(self) -> None:
         config = self._config
         lags = copies.list_lags(self._group) if self._group.status.assignment.node == config.name else {}
-        for directory in (config.run_dir, config.data_dir):
-            for old in directory.glob(f"offers/{copies.offer_prefix(self._name)}*"):
-                withdraw(config, old.name)
+        for old in copies.list_offers(config):
+            if old.startswith(copies.offer_prefix(self._name)):
+                withdraw(config, old)
         for node, lag in lags.items():
             own = [item for item in differences.evaluate(self._group) if item.node == node]
             blueprint = self._survey(own) if lag.releases else Blueprint(Needs(self._name, config.name))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from copy import deepcopy
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,7 +13,7 @@ import pytest
 
 from hasys.api.schema import kinds
 from hasys.api.server import difference_updates
-from hasys.features.protect.agent.copies import DISCARD, FETCH, INSTALL, OFFER, Index, find_lag
+from hasys.features.protect.agent.copies import DISCARD, FETCH, INSTALL, OFFER, Index, find_lag, list_lags
 from hasys.features.protect.agent.supplier import DELAYS, QUIET_FAILURE_SECONDS, ReleaseSupplier
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
@@ -35,6 +36,9 @@ class Node(ReleaseSupplier):
         self.actions: list[str] = []
         self.events: list[str] = []
         self.disk: dict[str, Index | None] = {}
+        self.offers: set[str] = set()
+        self.stored: pb.Group | None = None
+        """The status that the jobs see, if it is outdated."""
         self.group = pb.Group(metadata=pb.Metadata(name="app", uid="1"))
         self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
         self.group.status.assignment.node, self.group.status.phase = "n1", "Running"
@@ -56,7 +60,7 @@ class Node(ReleaseSupplier):
         self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in (self.group, unit, directory)], synced=True))
 
     async def _load(self) -> None:
-        self._copies = dict(self.disk)
+        self._copies, self._offers = dict(self.disk), set(self.offers)
 
     async def run_job(self, config: object, request: Request, *_: object) -> Outcome:
         self.actions.append(request.action)
@@ -64,8 +68,11 @@ class Node(ReleaseSupplier):
         if self.problem:
             return Outcome(problem=self.problem)
         if request.action == FETCH:
-            self.disk["app"] = Index(find_lag(self.group, "n2"))
-        elif request.action != OFFER:
+            self.disk["app"] = Index(find_lag(self.stored or self.group, "n2"))
+        elif request.action == OFFER:
+            lags = list_lags(self.stored or self.group) if self.group.status.assignment.node == self._node else {}
+            self.offers = {lag.offer for lag in lags.values()}
+        else:
             self.disk = {"app": None} if request.action == INSTALL else {}
         return Outcome(("shop.service 2.0",) * (request.action in (FETCH, INSTALL)))
 
@@ -86,6 +93,33 @@ async def test_active_offers_each_release_once_and_withdraws_it(monkeypatch: pyt
             node.compare(*versions)
             await anyio.sleep(300)
             assert node.actions == [OFFER] * count
+
+
+async def test_offer_is_repeated_if_its_job_saw_an_older_status(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n1", monkeypatch) as node:
+        node.stored = deepcopy(node.group)
+        node.compare("3.0", "1.0")
+        await anyio.sleep(10)
+        node.stored = None
+        await anyio.sleep(60)
+        assert node.offers == {find_lag(node.group, "n2").offer}
+
+
+async def test_job_without_effect_is_repeated_ever_more_rarely(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n2", monkeypatch) as node:
+        node.stored = deepcopy(node.group)
+        node.compare("3.0", "1.0")
+        await anyio.sleep(600)
+        assert len(node.actions) < 20
+
+
+async def test_offer_of_a_former_agent_is_withdrawn(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n1", monkeypatch) as node:
+        node.offers = {find_lag(node.group, "n2").offer}
+        node.compare("2.0", "2.0")
+        await node.resume()
+        await anyio.sleep(300)
+        assert (node.actions, node.offers) == ([OFFER], set())
 
 
 @pytest.mark.slow
