@@ -154,12 +154,11 @@ class ObservedGroups:
         operator = msg("local_override.by_operator", "operator request")
         members = filter(None, map(kinds.unwrap_resource, self._machine.members_of(name).values()))
         degraded = {resource.metadata.name for resource in members if resource.status.degraded}
-        problems = [
-            concat(row.name, ": ", get_prose(row, "message") or row.state)
-            for row in view.resources
-            if local_phase and (row.state != "Running" or row.name in degraded)
-            if row.message or row.state == "Failed" or row.name in degraded
-        ]
+        affected: dict[str, list[str]] = {}  # An alert would be cut off if it repeated a cause for each resource.
+        for row in view.resources if local_phase else ():
+            if row.name in degraded or row.state == "Failed" or (row.message and row.state != "Running"):
+                affected.setdefault(get_prose(row, "message") or row.state, []).append(row.name)
+        problems = [concat(", ".join(names), ": ", cause) for cause, names in affected.items()]
         if local_phase in _STOPPED_PHASES:
             reason = msg("local_operation.stopped", "{group} is stopped; run 'hasys start {group}'", group=name)
             return Phase(local_phase), reason

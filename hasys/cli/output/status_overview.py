@@ -213,8 +213,9 @@ def _list_part_problems(group: api.GroupView, status: api.StatusResponse, lost: 
         state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
         if state == "Stopped" and not node and not (group.stopped or is_down(group)):
             continue  # It belongs to other nodes.
+        is_explained = state == "Failed" and f": {resource.message}" in group.reason and not is_start_pending(group)
         facts = [
-            get_prose(resource, "message"),
+            "" if is_explained else get_prose(resource, "message"),
             *describe_configuration_problems(database_argument(group, resource), resource.database),
             *map(describe_verification, resource.copies),
             *_describe_stalled_archiver(resource.database),

@@ -13,6 +13,7 @@ from hasys.observation.status import add_observation
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+from tests.support.cli.status_output import format_status
 
 HELD = {"groups": [{"group": "web", "permitted": True, "planned": [2, 1]}]}
 TAKEOVER = {**HELD, "oaths": [{"group": "web", "epoch": 2, "byPolicy": True}]}
@@ -30,16 +31,18 @@ def event(reason: str, kind: str, name: str, at: int, duration: int = 0) -> pb.E
 
 
 def observe(
-    guard: dict[str, Any], phase: str = "", *, is_failed=False, nodes=("n1", "n2"), **resource: object
+    guard: dict[str, Any], phase: str = "", *, is_failed=False, nodes=("n1", "n2"), names=("app",), **resource: Any
 ) -> api.StatusResponse:
     """Return the status on n1, whose store has no groups, as after a boot. The lost n2 was the Active."""
-    member = {"group": "web", "name": "app"}
+    member = {"group": "web"}
     assigned = {"phase": phase, "assignment": {"node": "n2", "epoch": 1}}
     agent = store_pb2.Observation(figures={"seen": 5})
     agent.objects.add(
         group={"metadata": {"name": "web"}, "spec": {"nodes": [{"name": name} for name in nodes]}, "status": assigned}
     )
-    agent.objects.add(application={"metadata": member, "status": {"node": "n1", "state": phase, **resource}})
+    reported = {"node": "n1", "state": phase, **resource}
+    for name in names:
+        agent.objects.add(application={"metadata": {**member, "name": name}, "status": reported})
     result = {"n1": {"state": "Failed", "epoch": 2}}
     agent.objects.add(monitor={"metadata": {**member, "name": "check"}, "status": {"nodes": result}})
     agent.events.append(event("NodeLost", "Node", "n2", 102, 2))
@@ -100,6 +103,13 @@ def test_each_state_has_its_phase_and_advises_only_what_is_needed(guard, local_p
 def test_degraded_resource_degrades_its_group_as_under_a_leader(degraded: bool, expected: tuple[str, str]) -> None:
     (group,) = observe(TAKEOVER, "Running", degraded=degraded, message="a note").groups
     assert (group.phase, group.reason) == expected
+
+
+def test_cause_that_several_resources_share_is_stated_once() -> None:
+    status = observe(HELD, "Failed", is_failed=True, names=["app", "jobs"], message="too old")
+    assert status.groups[0].reason.endswith("; app, jobs: too old")
+    output = format_status(status)
+    assert (output.count("too old"), output.count("is Failed on n1")) == (1, 3), output  # A monitor has failed too.
 
 
 def test_no_recovery_is_advised_for_a_group_that_runs_only_on_the_lost_node() -> None:
