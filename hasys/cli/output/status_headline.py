@@ -140,6 +140,8 @@ def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
             names=_format_names(failed),
         )
     if down := [group for group in status.groups if needs_recovery(group, status)]:
+        if broken := list(filter(_needs_fix, down)):
+            yield msg("headline.fix_first", "First fix the failed resource of {names}.", names=_format_names(broken))
         yield _advise_recovery(down, status)
     elif lost and not (node or is_takeover_under_way(status) or cluster.rival or cluster.heir or cluster.behind):
         names = _format_names(lost)
@@ -151,6 +153,12 @@ def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
                 "Start or reconnect {names}. For a machine that is beyond repair, see 'hasys node replace --help'.",
                 names=names,
             )
+
+
+def _needs_fix(group: api.GroupView) -> bool:
+    """Return whether ``hasys recover`` could only repeat a start that has failed."""
+    has_failed = group.phase == Phase.FAILED and any(resource.state == "Failed" for resource in group.resources)
+    return has_failed and lacks_standby(group)
 
 
 def _advise_recovery(down: Sequence[api.GroupView], status: api.StatusResponse) -> str:

@@ -151,6 +151,19 @@ def test_recovery_is_not_advised_for_a_resource_that_the_survivor_retries(mode: 
     assert has_message(output, "headline.fix_resource", names="crm") != is_advised
 
 
+@pytest.mark.parametrize(
+    ("state", "other", "needs_fix"),
+    [("Failed", "Lost", True), ("Failed", "Standby", False), ("Stopped", "Lost", False)],
+)
+def test_recovery_that_can_only_retry_a_resource_follows_its_fix(state: str, other: str, needs_fix: bool) -> None:
+    view = survivor()
+    view.cluster.quorum, group = True, view.groups[0]
+    group.phase, group.resources[1].state, group.nodes["n2"] = "Failed", state, other
+    output = format_status(view)
+    assert has_message(output, "headline.recover_on", node="n1")
+    assert has_message(output, "headline.fix_first", names="crm") == needs_fix
+
+
 @pytest.mark.parametrize("has_quorum", [False, True])
 def test_recovery_is_not_advised_without_a_server_for_the_group(
     hasys: Run, pair: SimulatedCluster, has_quorum: bool
