@@ -80,9 +80,9 @@ class ProgramPoll:
         """Bring the record up to date, and return whether that has succeeded."""
         found = self._observed = self._found.get(scope.name)
         is_running, before = is_admitted or self.has_started(scope), self.recorded or {}
-        result = await call(
-            scope, partial(self.tracker.observe, found=found, now=anyio.current_time(), is_running=is_running)
-        )
+        observe = partial(self.tracker.observe, found=found, now=anyio.current_time(), is_running=is_running)
+        errors: list[Exception] = []
+        result = await call(scope, observe, errors.append)
         self._has_failed = result is None
         self._due = anyio.current_time() + (RETRY_SECONDS if not result and (found or before) else RECHECK_SECONDS)
         if result is None:
@@ -90,8 +90,10 @@ class ProgramPoll:
             if changed := {name: new for name, new in self.tracker.pending.items() if known.get(name) != new}:
                 message = msg(
                     "upgrades.program_not_recorded",
-                    "cannot record {programs} with the data; upgrade the other nodes before the next failover",
+                    "cannot record {programs} with the data ({error}); upgrade the other nodes before the next "
+                    "failover",
                     programs=texts.list_versions(changed),
+                    error=errors[0],
                 )
                 self._report_problem(message)
             return False
@@ -104,12 +106,16 @@ class ProgramPoll:
         return True
 
 
-async def call(scope: Scope, function: Callable[[Scope], _Result]) -> _Result | None:
+async def call(
+    scope: Scope, function: Callable[[Scope], _Result], on_error: Callable[[Exception], None] = lambda _: None
+) -> _Result | None:
     """Call a method of the tracker in a thread. Return None if it fails."""
     try:
         return await disk_threads.access(scope.name, function, scope, timeout=TIMEOUT_SECONDS)
     except (HasysError, OSError) as error:
         log.info("%s: cannot compare the programs with the data: %s", scope.name, error)
-    except Exception:  # A file of any content must not crash the agent.
+        on_error(error)
+    except Exception as error:  # A file of any content must not crash the agent.
         log.exception("%s: cannot compare the programs with the data", scope.name)
+        on_error(error)
     return None

@@ -297,6 +297,24 @@ async def test_last_server_records_an_upgrade_without_the_comparison(pair: tuple
     assert not await n2.may_start()
 
 
+async def test_upgrade_on_a_full_disk_is_reported_with_its_cause(
+    pair: tuple[Server, Server], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        pass
+    n1.install("2.0")
+    with monkeypatch.context() as patch:
+        patch.setattr(n1.gate, "_record_event", record_event := Mock())
+        patch.setattr(record, "write", Mock(side_effect=OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))))
+        await n1.poll()
+        await n1.poll()
+    (event,) = record_event.call_args_list
+    assert os.strerror(errno.ENOSPC) in event.args[-1]
+    await n1.poll()
+    assert not await n2.may_start()
+
+
 async def test_acceptance_admits_one_pair_of_versions(pair: tuple[Server, Server]) -> None:
     n1, n2 = pair
     n1.install("2.0")
