@@ -254,7 +254,12 @@ class Machine:
 
 def is_settled(changed_ns: int) -> bool:
     """Return whether the next change of a file with this ctime will give it another one."""
-    return abs(time.time_ns() - changed_ns) > _SETTLE_NANOSECONDS
+    return measure_age(changed_ns) > _SETTLE_NANOSECONDS
+
+
+def measure_age(changed_ns: int) -> int:
+    """Return the nanoseconds between a ctime and now. It lies in the future if the clock has been set back."""
+    return abs(time.time_ns() - changed_ns)
 
 
 def is_remote(mount: Mount) -> bool:

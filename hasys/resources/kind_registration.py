@@ -85,7 +85,7 @@ class ReleaseSupplier(Protocol):
         """Install the releases, or finish an interrupted installation. Return why that is still unfinished, or ""."""
 
     def has(self, group: str, needed: Mapping[str, str]) -> bool:
-        """Return whether it can install the releases. This is cheap."""
+        """Return whether it has the releases, or without any, newer code that no version shows. This is cheap."""
 
     def is_unfinished(self, group: str) -> bool:
         """Return whether an installation was interrupted, so that the files may be a mixture. This is cheap."""

@@ -83,6 +83,7 @@ class _Start:
     lock: anyio.Lock = field(default_factory=anyio.Lock)
     """Held during a job. The poll has its own lock, because it must go on during a long migration."""
     obstacle: _Obstacle | None = None
+    has_begun: bool = False
     is_pending: bool = False
     """Whether scripts must run once the units are launched."""
     is_waiting: bool = False
@@ -219,8 +220,12 @@ class PackageGate:
             return obstacle
         scope = self.find_scope(scope.name) or scope  # The job may have taken minutes.
         # Another unit may hold the lock for a whole installation.
-        async with _showing_progress(driver, _describe_supply()) if poll.lock.locked() else nullcontext(), poll.lock:
-            if self._is_unfinished(scope.name) and (obstacle := await self._supply(driver, {})):
+        message = msg("upgrades.comparing", "waiting for the comparison of the programs with the data")
+        async with _showing_progress(driver, message) if poll.lock.locked() else nullcontext(), poll.lock:
+            # No version shows newer code, so only the first unit asks for it, before any of them runs the old code.
+            has_code = not start.has_begun and self._can_install(scope.name, Refusal({}, {}))
+            start.has_begun = True
+            if (has_code or self._is_unfinished(scope.name)) and (obstacle := await self._supply(driver, {})):
                 return obstacle
             if gap and gap.programs and poll.has_started(scope):  # A restart must agree with the poll.
                 await poll.observe(scope)
@@ -331,7 +336,8 @@ class PackageGate:
     async def _supply(self, driver: Driver, needed: Mapping[str, str]) -> _Obstacle | None:
         """A mixture of releases must not start. It may have any version, and an unknown digest counts as newer."""
         group = driver.context.instance.group
-        async with _showing_progress(driver, _describe_supply()):
+        message = msg("upgrades.installing_release", "installing the release of the programs that the data needs")
+        async with _showing_progress(driver, message):
             problem = await self._services[RELEASE_SUPPLIER].install(group, needed)
         requests.refusal_file(self._config, group).unlink(missing_ok=True)
         return _Obstacle(problem, Refusal({}, {}), could_install=True) if problem else None
@@ -492,10 +498,6 @@ class PackageGate:
 
 def _describe_unreadable() -> str:
     return msg("upgrades.unreadable", "cannot read which package versions the data has been used with")
-
-
-def _describe_supply() -> str:
-    return msg("upgrades.installing_release", "installing the release of the programs that the data needs")
 
 
 def _find_too_old(group: pb.Group, node: str) -> Refusal:

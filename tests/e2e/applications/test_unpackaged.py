@@ -194,6 +194,19 @@ def test_takeover_installs_the_copy_of_the_new_release(images: Images) -> None:
         office.sh("n1", "hasys events --limit 200 | grep -A2 'Package\\|Release'")
 
 
+def test_takeover_installs_newer_code_without_a_new_version(images: Images) -> None:
+    with open_office(images, Software(["curl"], _MIGRATING)) as office:
+        office.sh("n1", f"hasys protect board meter shop --group app --address {VIP} --yes --proof none")
+        office.wait_redundant("app")
+        office["n2"].run("sed -i '/^ExecStart/i Nice=1' /etc/systemd/system/shop.service; systemctl daemon-reload")
+        office["n1"].run(f"sed -i 's/^FORMAT = .*/FORMAT = 2/' {_PROGRAMS}; systemctl restart board meter shop")
+        _wait_served(office, "n1", 2, 2)
+        office.wait_success("n1", "hasys events -o json | grep 'has a copy.*/opt/shop'")
+        office["n1"].power_off()
+        _wait_served(office, "n2", 2, 2)
+        office["n2"].run("grep Nice=1 /etc/systemd/system/shop.service")
+
+
 def test_restore_and_acceptance_let_the_old_program_run(images: Images, tmp_path: Path) -> None:
     with open_disaster(images, Software(["curl restic"], _MIGRATING), tmp_path, is_second_bare=True) as disaster:
         office = disaster.office
@@ -209,6 +222,7 @@ def test_restore_and_acceptance_let_the_old_program_run(images: Images, tmp_path
 
         office["n1"].run(f"rm -rf {_SITE}/meter-2.dist-info")
         _upgrade_active(office, "n1", 1, 3)
+        _wait_copied(office, "n1", 3)  # The acceptance must prevail over the copy.
         office.sh("n1", "hasys doctor diff app --accept-all")
         office.wait_redundant("app")
         office["n1"].power_off()

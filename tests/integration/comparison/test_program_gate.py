@@ -613,6 +613,14 @@ async def test_mixture_that_cannot_be_replaced_does_not_start(outdated: Server) 
     assert outdated.read_record() == before
 
 
+async def test_newer_code_without_a_version_is_installed_before_the_first_unit(outdated: Server) -> None:
+    supplier = Supplier(outdated, "2.0")
+    supplier.has = lambda _, needed: not needed
+    assert await outdated.may_start()
+    await outdated.gate.admit(outdated.driver)
+    assert supplier.calls == [{}]
+
+
 async def test_poll_does_not_record_a_mixture_before_the_start(outdated: Server) -> None:
     outdated.data.units["proxy"] = "proxy.service"
     supplier = Supplier(outdated, "2.0")

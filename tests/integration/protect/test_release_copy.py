@@ -1,5 +1,6 @@
 """Copy a new release beside the old one, and install it later without the source."""
 
+import os
 import shutil
 from pathlib import Path
 
@@ -7,7 +8,12 @@ import pytest
 
 from hasys.features.protect.steps.preparation.blueprint import FILE, Blueprint, Entry
 from hasys.features.protect.steps.preparation.file_copy import copy_files
-from hasys.features.protect.steps.preparation.release_copy import CopiedFiles, with_local_owners
+from hasys.features.protect.steps.preparation.release_copy import (
+    CopiedFiles,
+    is_upgrade,
+    with_local_owners,
+    without_settings,
+)
 from hasys.model.errors import Refused
 from hasys.model.preparation import Needs
 from hasys.util.offers import MAX_READ_BYTES
@@ -90,3 +96,17 @@ def test_files_of_an_unknown_account_belong_to_root_without_its_privileges() -> 
     )
     local = with_local_owners(Blueprint(Needs("web", "n1"), entries=entries)).entries
     assert local == (Entry("/a", FILE, mode=0o755, user="root", group="daemon"), entries[1])
+
+
+@pytest.mark.parametrize(("modified", "expected"), [(1, True), (2**32, False)])
+def test_only_older_code_is_upgraded_without_a_version(tmp_path: Path, modified: int, expected: bool) -> None:
+    root, source, _ = offer(tmp_path)
+    os.utime(root / "main.js", (modified, modified))
+    assert is_upgrade(source.plan()) == expected
+
+
+def test_code_without_a_version_brings_no_settings(tmp_path: Path) -> None:
+    root, source, _ = offer(tmp_path)
+    write(root, {"app.conf": "this node's own"})
+    source.blueprint = without_settings(source.blueprint)
+    assert (source.plan().replaced, source.plan().removed) == ([f"{root}/main.js"], [])

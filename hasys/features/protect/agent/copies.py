@@ -33,11 +33,17 @@ class Lag:
     """A name that both nodes derive from the comparison. It changes with the files on either of them."""
     releases: Mapping[str, str] = field(default_factory=dict)
     packages: Mapping[str, str] = field(default_factory=dict)
+    unversioned: tuple[str, ...] = ()
+    """The programs whose code differs although no version shows it, so that the Standby would not be refused."""
+
+    @property
+    def has_files(self) -> bool:
+        return bool(self.releases or self.unversioned)
 
 
 def find_lag(group: pb.Group, node: str) -> Lag | None:
     active, stored = group.status.assignment.node, {item.key: item for item in group.status.comparison.differences}
-    if not (active and any(key.startswith((VERSION_KEY, "package:")) for key in stored)):
+    if not (active and any(key.startswith((VERSION_KEY, SOFTWARE_KEY, "package:")) for key in stored)):
         return None
     own = [item for item in differences.evaluate(group) if item.node == node and item.key.startswith(_CONTENT_KEYS)]
     releases = {
@@ -45,6 +51,13 @@ def find_lag(group: pb.Group, node: str) -> Lag | None:
         for item in own
         if item.needs_attention and item.key.startswith(VERSION_KEY)
     }
+    versions = (item for item in own if item.key.startswith(VERSION_KEY))
+    is_versioned = any(item.acceptance or stored[item.key].nodes[node].attributes for item in versions)
+    unversioned = tuple(
+        item.key.removeprefix(SOFTWARE_KEY)
+        for item in own
+        if item.needs_attention and item.key.startswith(SOFTWARE_KEY) and not is_versioned
+    )
     packages = find_upgrades(group, node) if uses_dpkg() else {}
     facts = [
         (item.key, bool(item.acceptance), name, sorted(stored[item.key].nodes[name].attributes.items()))
@@ -52,7 +65,8 @@ def find_lag(group: pb.Group, node: str) -> Lag | None:
         for name in (active, node)
     ]
     name = offer_prefix(group.metadata.name) + digest(group.metadata.uid, group.metadata.generation, facts)
-    return Lag(group.metadata.uid, name, releases, packages) if releases or packages else None
+    lag = Lag(group.metadata.uid, name, releases, packages, unversioned)
+    return lag if lag.has_files or packages else None
 
 
 def list_lags(group: pb.Group) -> dict[str, Lag]:
@@ -73,7 +87,9 @@ class Index:
 
     lag: Lag
     has_run: bool = False
-    """Whether the Active had started these releases when it offered them."""
+    """Whether the Active had started this code when it offered it."""
+    is_newer: bool = False
+    """Whether it has code, and none that was changed later on this node."""
     quarantined: str = ""
     """A digest of the former files that the last attempt to install the copy has found, or "" before the first."""
 
@@ -81,6 +97,10 @@ class Index:
     def is_unfinished(self) -> bool:
         """Whether the node may have a mixture of releases."""
         return bool(self.quarantined)
+
+    def provides(self, needed: Mapping[str, str]) -> bool:
+        """Return whether the copy has these releases. Without any, whether it has newer code that no version shows."""
+        return needed.items() <= self.lag.releases.items() if needed else bool(self.lag.unversioned) and self.is_newer
 
 
 def read_index(directory: Path) -> Index | None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -61,11 +62,15 @@ class ReleaseSupplier:
         self._offers: set[str] = set()
         self._unobserved: set[str] = set()
         """The groups for which a job may be installing unseen. The next job waits for it."""
+        self._unneeded: set[str] = set()
+        """The groups whose Active last had no newer software than this node."""
         self._tasks: dict[str, _Task] = {}
 
     def has(self, group: str, needed: Mapping[str, str]) -> bool:
         copy, stored = self._copies.get(group), self._get_group(group)
-        if copy is None or copy.lag.uid != stored.metadata.uid or not needed.items() <= copy.lag.releases.items():
+        if copy is None or copy.lag.uid != stored.metadata.uid or not copy.provides(needed):
+            return False
+        if group in self._unneeded and not needed:  # The Active has taken its change back.
             return False
         # If the new release has failed elsewhere, this node may have the only one that works.
         return copy.has_run or not stored.status.failures.keys() - {self._node}
@@ -74,7 +79,7 @@ class ReleaseSupplier:
         return group in self._unobserved or ((copy := self._copies.get(group)) is not None and copy.is_unfinished)
 
     async def install(self, group: str, needed: Mapping[str, str]) -> str:
-        problem = (await self._run_job(Request(INSTALL, group, versions=needed))).problem
+        problem = (await self._run_job(Request(INSTALL, group, self.has(group, needed), needed))).problem
         if self.is_unfinished(group):
             return self._explain_failure(INSTALL, group, problem)
         if problem:
@@ -87,8 +92,9 @@ class ReleaseSupplier:
         self._unobserved = {group for group, copy in self._copies.items() if copy}
 
     async def _load(self) -> None:
-        self._copies = await to_thread.run_sync(copies.list_copies, self._agent.config, abandon_on_cancel=True)
-        self._offers = await to_thread.run_sync(copies.list_offers, self._agent.config, abandon_on_cancel=True)
+        with suppress(OSError):  # A failed disk is reported elsewhere, and the job fails on it too.
+            self._copies = await to_thread.run_sync(copies.list_copies, self._agent.config, abandon_on_cancel=True)
+            self._offers = await to_thread.run_sync(copies.list_offers, self._agent.config, abandon_on_cancel=True)
 
     def _find_offers(self, group: str) -> set[str]:
         return {name for name in self._offers if name.startswith(copies.offer_prefix(group))}
@@ -124,11 +130,14 @@ class ReleaseSupplier:
         if offers or self._find_offers(name):
             return OFFER, offers
         if lag := find_lag(group, self._node) if scope else None:
+            self._unneeded.discard(name)
             return ("", None) if copy and copy.lag == lag else (FETCH, lag.offer)
+        if name in self._copies and not is_active:
+            self._unneeded.add(name)
         return (DISCARD, None) if name in self._copies else ("", None)
 
     async def _carry_out(self, group: str, task: _Task) -> None:
-        problem = (await self._run_job(Request(task.action, group))).problem
+        problem = (await self._run_job(Request(task.action, group, may_install=False))).problem
         now, task.is_running = anyio.current_time(), False
         # A job that has succeeded is still due if it saw an older status.
         task.due, task.pause = now + task.pause, min(task.pause * 1.5, MAX_RETRY_SECONDS)

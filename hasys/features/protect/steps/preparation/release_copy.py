@@ -14,9 +14,9 @@ from hasys.comparison.machine import Accounts
 from hasys.comparison.packages import hash_file
 from hasys.comparison.software import listing
 from hasys.config.state.quarantine import has_space
-from hasys.features.protect.steps.preparation.blueprint import FILE, Blueprint, Entry
+from hasys.features.protect.steps.preparation.blueprint import ABSENT, DIRECTORY, FILE, Blueprint, Entry
 from hasys.features.protect.steps.preparation.channel import Reader
-from hasys.features.protect.steps.preparation.entries import MAX_HASHED_BYTES
+from hasys.features.protect.steps.preparation.entries import CONFIG_TREES, MAX_HASHED_BYTES
 from hasys.features.protect.steps.preparation.file_copy import read_heads, write_content
 from hasys.features.protect.steps.preparation.file_plan import FilePlan, explain_no_space
 from hasys.model.coded_messages import msg
@@ -107,6 +107,27 @@ def is_code(entry: Entry) -> bool:
         listing.is_code(os.path.basename(entry.path)) or listing.is_in_library(entry.path) or entry.mode & 0o111
     )
     return entry.type == FILE and bool(entry.content and is_program)
+
+
+def is_upgrade(plan: FilePlan) -> bool:
+    """Return whether a plan writes code, and replaces none that was changed later than that of the source."""
+    code = {plan.locations[entry.path] for entry in plan.written if is_code(entry)}
+    return bool(code) and code.isdisjoint(plan.newer)
+
+
+def without_settings(blueprint: Blueprint) -> Blueprint:
+    """Return a blueprint that replaces and removes no setting, for a node that could start without it."""
+
+    def is_setting(entry: Entry) -> bool:
+        return entry.path.startswith(CONFIG_TREES) or (bool(entry.fact) and not is_code(entry))
+
+    entries = (
+        entry._replace(is_required=False) if is_setting(entry) else entry
+        for entry in blueprint.entries
+        if not (entry.path.startswith(CONFIG_TREES) and entry.type != DIRECTORY)
+        if entry.type != ABSENT or "/.git/" in entry.path
+    )
+    return replace(blueprint, entries=tuple(entries), mirrored=())
 
 
 def with_local_owners(blueprint: Blueprint) -> Blueprint:

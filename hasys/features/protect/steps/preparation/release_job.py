@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import shutil
 import time
@@ -13,13 +14,13 @@ from pathlib import Path
 
 from hasys.api.schema import differences
 from hasys.comparison.group_records import RECORDS_FILE, GroupRecords
-from hasys.comparison.machine import Machine
+from hasys.comparison.machine import Machine, measure_age
 from hasys.comparison.software.releases import read_release
 from hasys.config import NodeConfig
 from hasys.features.protect.agent import copies
 from hasys.features.protect.agent.copies import Index, Lag
 from hasys.features.protect.steps.preparation import release_copy
-from hasys.features.protect.steps.preparation.blueprint import Blueprint, Software
+from hasys.features.protect.steps.preparation.blueprint import Blueprint, Software, list_names
 from hasys.features.protect.steps.preparation.channel import open_channel
 from hasys.features.protect.steps.preparation.file_plan import FilePlan, check_space
 from hasys.features.protect.steps.preparation.inventory import read_inventory
@@ -86,25 +87,14 @@ class ReleaseJob:
                 withdraw(config, old)
         for node, lag in lags.items():
             own = [item for item in differences.evaluate(self._group) if item.node == node]
-            blueprint = self._survey(own) if lag.releases else Blueprint(Needs(self._name, config.name))
-            started = [self._check_release(blueprint, name, version) for name, version in lag.releases.items()]
+            blueprint = self._survey(lag, own) if lag.has_files else Blueprint(Needs(self._name, config.name))
+            has_run = self._has_run(blueprint)
             archives = [str(file) for file in self._provide_archives(lag, own)] if lag.packages else []
             owners = list_offered_files(blueprint) | dict.fromkeys(archives, os.geteuid())
-            description = json.dumps([all(started), archives]).encode() + b"\n" + blueprint.encode()
+            description = json.dumps([has_run, archives]).encode() + b"\n" + blueprint.encode()
             Offer(config.run_dir, lag.offer).publish([node], description, owners)
 
-    def _check_release(self, blueprint: Blueprint, name: str, version: str) -> bool:
-        """Make sure that the blueprint has a release, and return whether its unit has been started since it came."""
-        (machine := Machine()).begin_pass(blueprint.managed_paths)
-        release, paths = read_release(machine, name), {entry.path for entry in blueprint.entries}
-        if release.version != version or paths.isdisjoint(map(os.path.realpath, release.sources)):
-            raise release_copy.explain_incomplete(name)  # It has changed again, or its files were accepted.
-        age = time.time() - max(os.lstat(path).st_ctime for path in release.sources)
-        units = [name] if name in blueprint.needs.units else blueprint.needs.units
-        starts = (int(systemd.show(unit, _STARTED)[_STARTED] or 0) / 1e6 for unit in units)
-        return any(start and time.monotonic() - start < age for start in starts)
-
-    def _survey(self, own: list[differences.NodeDifference]) -> Blueprint:
+    def _survey(self, lag: Lag, own: list[differences.NodeDifference]) -> Blueprint:
         views = [
             api.DifferenceView(
                 key=item.key,
@@ -113,14 +103,28 @@ class ReleaseJob:
             )
             for item in own
         ]
-        began = time.time()
         blueprint = survey(self._config, add_differences(Needs(self._name, self._config.name), views), self._objects)
-        for entry in filter(release_copy.is_code, blueprint.entries):
-            if _has_changed(entry.path, began - QUIET_SECONDS, time.time()):
-                raise Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=entry.path))
+        (machine := Machine()).begin_pass(blueprint.managed_paths)
+        paths = {entry.path for entry in blueprint.entries}
+        for name, version in lag.releases.items():
+            release = read_release(machine, name)
+            if release.version != version or paths.isdisjoint(map(os.path.realpath, release.sources)):
+                raise release_copy.explain_incomplete(name)  # It has changed again, or its files were accepted.
         # A Standby keeps this on its disk, so it gets neither passwords nor the answers to the packages' questions.
         software = Software(blueprint.software.platform, blueprint.software.packages)
-        return replace(blueprint, software=software, accounts=(), user_lookup=())
+        blueprint = replace(blueprint, software=software, accounts=(), user_lookup=())
+        return release_copy.without_settings(blueprint) if lag.unversioned else blueprint
+
+    def _has_run(self, blueprint: Blueprint) -> bool:
+        """Return whether a unit has been started since the code last changed. Refuse code that is still changing."""
+        code = filter(release_copy.is_code, blueprint.entries)
+        ages = ((measure_age(os.lstat(entry.path).st_ctime_ns) / 1e9, entry.path) for entry in code)
+        age, path = min(ages, default=(math.inf, ""))
+        if age < QUIET_SECONDS:
+            raise Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=path))
+        now = time.monotonic()
+        starts = (int(systemd.show(unit, _STARTED)[_STARTED] or 0) / 1e6 for unit in blueprint.needs.units)
+        return any(start and now - start < age for start in starts)
 
     def _provide_archives(self, lag: Lag, own: list[differences.NodeDifference]) -> list[Path]:
         inventory, differing = read_inventory(), {item.key for item in own if not item.acceptance}
@@ -149,7 +153,7 @@ class ReleaseJob:
             try:
                 shutil.rmtree(incoming, ignore_errors=True)
                 incoming.mkdir(mode=0o700)
-                await self._download(lag, incoming)
+                names = await self._download(lag, incoming)
                 with self._changing():
                     if (former := copies.read_index(self._directory)) and former.is_unfinished:
                         return
@@ -158,23 +162,27 @@ class ReleaseJob:
                     sync_directory(incoming.parent)
             finally:
                 shutil.rmtree(incoming, ignore_errors=True)
-        self.outcome = Outcome((texts.list_versions({**lag.releases, **lag.packages}),))
+        self.outcome = Outcome((list_names(names, texts.MAX_LISTED),) if names else ())
 
-    async def _download(self, lag: Lag, directory: Path) -> None:
+    async def _download(self, lag: Lag, directory: Path) -> list[str]:
+        """Return what the copy has that is newer than this node's software. A digest does not show that."""
         async with open_channel(self._config, self._group.status.assignment.node, lag.offer) as channel:
             head, _, description = (await channel.read_whole(DESCRIPTION)).partition(b"\n")
-            has_run, archives = json.loads(head)
-            if lag.releases:
-                blueprint = Blueprint.decode(description)
-                await CopiedFiles(directory / _FILES).fetch(blueprint, self._plan(blueprint), channel)
+            (has_run, archives), is_newer = json.loads(head), False
+            if lag.has_files:
+                plan = self._plan(blueprint := Blueprint.decode(description))
+                await CopiedFiles(directory / _FILES).fetch(blueprint, plan, channel)
+                is_newer = release_copy.is_upgrade(plan)
             for path in archives:
                 with (directory / Path(path).name).open("wb") as file:
                     async for part in channel.stream(path):
                         file.write(part)
-        if lag.packages and not installer.can_install_copies(lag.packages, directory):
+        packages = lag.packages if lag.packages and installer.can_install_copies(lag.packages, directory) else {}
+        if not (packages or lag.has_files):
             raise release_copy.explain_incomplete(" ".join(lag.packages))
-        copies.write_index(directory, Index(lag, has_run))
+        copies.write_index(directory, Index(lag, has_run, is_newer))
         commands.run(["sync", "--file-system", "--", directory], timeout=commands.UNTIL_STALLED)
+        return [*(_name_programs(lag) if is_newer else ()), *map(" ".join, packages.items())]
 
     def _plan(self, blueprint: Blueprint) -> FilePlan:
         blueprint = release_copy.with_local_owners(blueprint)
@@ -200,11 +208,13 @@ class ReleaseJob:
     def _install(self) -> None:
         with self._changing():
             index, needed = copies.read_index(self._directory), self._request.versions
-            if not (index and (index.is_unfinished or (needed and needed.items() <= index.lag.releases.items()))):
+            if not (index and (index.is_unfinished or (self._request.may_install and index.provides(needed)))):
                 return  # Another job has been first.
             files = CopiedFiles(self._directory / _FILES)
             plan = files.restrict(self._plan(blueprint := files.read_blueprint()))
             if not index.is_unfinished:
+                if not (needed or release_copy.is_upgrade(plan)):
+                    return  # This node has received that code or later code in the meantime.
                 self._check_other_groups(plan)
             if obstacles := list(check_space(plan, 0, self._config.data_dir / QUARANTINE_DIRECTORY)):
                 raise Refused(join_texts("; ", obstacles))
@@ -215,7 +225,7 @@ class ReleaseJob:
                 copies.write_index(self._directory, replace(index, quarantined=state))
             grpc_event_loop.run(apply_files(blueprint, plan, files, print))
             copies.write_index(self._directory, None)  # The copy must not undo an administrator's later downgrade.
-        versions = texts.list_versions(index.lag.releases)
+        versions = list_names(_name_programs(index.lag), texts.MAX_LISTED)
         installed = msg("upgrades.installed", "installed {packages}", packages=versions)
         self.outcome = Outcome((installed, *kept))
 
@@ -233,18 +243,14 @@ class ReleaseJob:
             yield
 
 
+def _name_programs(lag: Lag) -> list[str]:
+    return [*map(" ".join, lag.releases.items()), *lag.unversioned]
+
+
 def _remove(directory: Path) -> None:
     """The index goes first, so that an interruption leaves no copy that seems complete."""
     copies.write_index(directory, None)
     shutil.rmtree(directory, ignore_errors=True)
-
-
-def _has_changed(path: str, since: float, until: float) -> bool:
-    """Return whether a file has changed in this time. ``until`` allows for a clock that was set back."""
-    try:
-        return since <= os.lstat(path).st_ctime <= until
-    except FileNotFoundError:
-        return True
 
 
 if __name__ == "__main__":

@@ -68,7 +68,7 @@ class Node(ReleaseSupplier):
         if self.problem:
             return Outcome(problem=self.problem)
         if request.action == FETCH:
-            self.disk["app"] = Index(find_lag(self.stored or self.group, "n2"))
+            self.disk["app"] = Index(find_lag(self.stored or self.group, "n2"), is_newer=True)
         elif request.action == OFFER:
             lags = list_lags(self.stored or self.group) if self.group.status.assignment.node == self._node else {}
             self.offers = {lag.offer for lag in lags.values()}
@@ -203,3 +203,31 @@ async def test_cancelled_installation_is_unfinished_until_a_job_has_waited_for_i
         assert node.is_unfinished("app")
         await anyio.sleep(5)
         assert (node.actions, node.is_unfinished("app")) == ([FETCH, INSTALL, INSTALL], False)
+
+
+@pytest.mark.parametrize("is_taken_back", [False, True])
+async def test_code_without_a_version_is_offered_to_the_start(
+    is_taken_back: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("n2", monkeypatch) as node:
+        node.compare("1.0", "1.0")
+        facts = {name: pb.Fact(attributes={"value": name}) for name in ("n1", "n2")}
+        node.group.status.comparison.differences.add(key="software:/opt/shop", required=True, nodes=facts)
+        node.update()
+        await anyio.sleep(60)
+        if is_taken_back:
+            node.compare("1.0", "1.0")
+        await anyio.sleep(5)
+        node.group.status.assignment.node = "n2"
+        node.update()
+        await anyio.sleep(5)
+        assert node.has("app", {}) != is_taken_back
+
+
+async def test_other_release_is_installed_only_on_demand(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("n2", monkeypatch) as node:
+        facts = {name: pb.Fact(attributes={"value": name}) for name in ("n1", "n2")}
+        node.group.status.comparison.differences.add(key="software:/opt/shop", required=True, nodes=facts)
+        node.update()
+        await anyio.sleep(60)
+        assert (node.has("app", NEEDED), node.has("app", {})) == (True, False)
