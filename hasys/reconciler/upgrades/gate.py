@@ -223,7 +223,8 @@ class PackageGate:
         message = msg("upgrades.comparing", "waiting for the comparison of the programs with the data")
         async with _showing_progress(driver, message) if poll.lock.locked() else nullcontext(), poll.lock:
             # No version shows newer code, so only the first unit asks for it, before any of them runs the old code.
-            has_code = not start.has_begun and self._can_install(scope.name, Refusal({}, {}))
+            is_first = not (start.has_begun or scope.list_started_units(self._records))
+            has_code = is_first and self._can_install(scope.name, Refusal({}, {}))
             start.has_begun = True
             if (has_code or self._is_unfinished(scope.name)) and (obstacle := await self._supply(driver, {})):
                 return obstacle

@@ -694,3 +694,13 @@ def test_file_that_is_being_written_does_not_displace_the_last_release() -> None
         release = release.move_to(f"build-{size}", was_brief=True)
     assert release.forbids("build-old")
     assert len(release.former) == record.MAX_FORMER
+
+
+async def test_newer_code_is_not_installed_under_a_unit_that_a_former_agent_started(outdated: Server) -> None:
+    outdated.data.units["proxy"] = "proxy.service"
+    supplier, driver = Supplier(outdated, "2.0"), outdated.assign()
+    supplier.has = lambda _, needed: not needed
+    outdated.install("2.0")
+    outdated.launch("proxy")
+    await outdated.gate.admit(driver)
+    assert supplier.calls == []
