@@ -102,6 +102,7 @@ def test_files_of_an_unknown_account_belong_to_root_without_its_privileges() -> 
 def test_only_older_code_is_upgraded_without_a_version(tmp_path: Path, modified: int, expected: bool) -> None:
     root, source, _ = offer(tmp_path)
     os.utime(root / "main.js", (modified, modified))
+    os.utime(root / "obsolete.txt", (1, 1))
     assert is_upgrade(source.plan()) == expected
 
 
@@ -110,3 +111,21 @@ def test_code_without_a_version_brings_no_settings(tmp_path: Path) -> None:
     write(root, {"app.conf": "this node's own"})
     source.blueprint = without_settings(source.blueprint)
     assert (source.plan().replaced, source.plan().removed) == ([f"{root}/main.js"], [])
+
+
+@pytest.mark.parametrize(("modified", "expected"), [(1, True), (2**32, False)])
+def test_later_code_under_another_name_is_not_reverted(tmp_path: Path, modified: int, expected: bool) -> None:
+    source = Source(root := write(tmp_path / "app", {"lib/shop-a.jar": "a"}), programs=(str(root),))
+    os.utime(write(root, {"lib/shop-b.jar": "b"}) / "lib/shop-b.jar", (modified, modified))
+    source.blueprint = without_settings(source.blueprint)
+    assert is_upgrade(source.plan()) == expected
+
+
+@pytest.mark.parametrize(("modified", "expected"), [(1, True), (2**32, False)])
+def test_link_to_later_code_is_not_turned_back(tmp_path: Path, modified: int, expected: bool) -> None:
+    (link := write(root := tmp_path / "app", {"a/main.js": "a"}) / "current").symlink_to("a")
+    source = Source(root)
+    write(root, {"b/main.js": "b"})
+    link.symlink_to("b")
+    os.utime(link, (modified, modified), follow_symlinks=False)
+    assert is_upgrade(source.plan()) == expected

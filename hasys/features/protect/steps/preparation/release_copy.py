@@ -110,9 +110,12 @@ def is_code(entry: Entry) -> bool:
 
 
 def is_upgrade(plan: FilePlan) -> bool:
-    """Return whether a plan writes code, and replaces none that was changed later than that of the source."""
-    code = {plan.locations[entry.path] for entry in plan.written if is_code(entry)}
-    return bool(code) and code.isdisjoint(plan.newer)
+    """Return whether a plan writes code, and displaces none that was changed later than that of the source."""
+    code = {plan.locations[entry.path]: entry.modified_ns for entry in plan.written if is_code(entry)}
+    # Another release may have other names, as with JAR files, or lie behind a link.
+    others = (*plan.removed, *(plan.locations[entry.path] for entry in plan.written if entry.type != FILE))
+    latest = max((time for path in others for *_, time in (plan.signatures or {}).get(path, ())), default=0)
+    return bool(code) and code.keys().isdisjoint(plan.newer) and latest <= max(code.values())
 
 
 def without_settings(blueprint: Blueprint) -> Blueprint:
