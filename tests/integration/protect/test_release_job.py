@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -23,21 +24,23 @@ NEEDED = {"shop.service": "2"}
 class Standby:
     """A node with a copy, whose installation fails once the quarantine has the former files."""
 
-    def __init__(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, needed: dict[str, str] = NEEDED) -> None:
+        self.needed = needed
         self.config = SimpleNamespace(name="n2", data_dir=tmp_path, run_dir=tmp_path)
         self.copy, self.quarantined = copy_directory(self.config, "web"), list[str]()
-        source = Source(write(tmp_path / "app", {"main.js": "2"}))
-        write(tmp_path / "app", {"main.js": "1"})
+        source = Source(write(tmp_path / "app", {"main.js": "2", "same.js": ""}))
+        os.utime(write(tmp_path / "app", {"main.js": "1", "same.js": ""}) / "main.js", (1, 1))
         self.copy.mkdir(parents=True)
         anyio.run(CopiedFiles(self.copy / "files").fetch, source.blueprint, source.plan(), source)
-        copies.write_index(self.copy, copies.Index(copies.Lag("1", "offer", NEEDED)))
+        lag = copies.Lag("1", "offer", needed, unversioned=() if needed else ("/opt/shop",))
+        copies.write_index(self.copy, copies.Index(lag, is_newer=True))
         monkeypatch.setattr(release_job.persistent_object_cache, "read_objects", lambda _: [])
         monkeypatch.setattr(release_job.ReleaseJob, "_plan", lambda *_: source.plan())
         monkeypatch.setattr(release_job, "quarantine", self._quarantine)
         monkeypatch.setattr(release_job, "apply_files", self._fail)
 
     def run(self, action: str) -> None:
-        release_job.ReleaseJob(self.config, Request(action, "web", versions=NEEDED)).run()
+        release_job.ReleaseJob(self.config, Request(action, "web", versions=self.needed)).run()
 
     def fail_to_install(self) -> None:
         with pytest.raises(Refused, match="interrupted"):
@@ -51,7 +54,7 @@ class Standby:
 
 
 def test_repetition_keeps_the_files_that_were_moved_into_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    own, node = write(tmp_path / "own", {"main.js": "own"}), Standby(tmp_path, monkeypatch)
+    own, node = write(tmp_path / "own", {"main.js": "own", "same.js": ""}), Standby(tmp_path, monkeypatch)
     node.fail_to_install()
     node.fail_to_install()
     assert node.quarantined == ["1"]
@@ -66,3 +69,10 @@ def test_unfinished_copy_is_not_discarded(tmp_path: Path, monkeypatch: pytest.Mo
     node.run(copies.DISCARD)
     assert (index := copies.read_index(node.copy)) is not None
     assert index.is_unfinished
+
+
+def test_later_code_on_the_node_is_no_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Standby(tmp_path, monkeypatch, {})
+    os.utime(write(tmp_path / "app", {"same.js": "3"}) / "same.js", (2**32, 2**32))
+    node.run(copies.INSTALL)
+    assert node.quarantined == []

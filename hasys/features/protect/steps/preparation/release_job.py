@@ -211,10 +211,12 @@ class ReleaseJob:
             if not (index and (index.is_unfinished or (self._request.may_install and index.provides(needed)))):
                 return  # Another job has been first.
             files = CopiedFiles(self._directory / _FILES)
-            plan = files.restrict(self._plan(blueprint := files.read_blueprint()))
+            whole = self._plan(blueprint := files.read_blueprint())
+            is_optional = not (needed or index.is_unfinished)
+            if is_optional and not release_copy.is_upgrade(whole):
+                return  # This node has received that code or later code in the meantime.
+            plan = files.restrict(whole)
             if not index.is_unfinished:
-                if not (needed or release_copy.is_upgrade(plan)):
-                    return  # This node has received that code or later code in the meantime.
                 self._check_other_groups(plan)
             if obstacles := list(check_space(plan, 0, self._config.data_dir / QUARANTINE_DIRECTORY)):
                 raise Refused(join_texts("; ", obstacles))
