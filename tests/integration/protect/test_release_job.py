@@ -76,3 +76,18 @@ def test_later_code_on_the_node_is_no_failure(tmp_path: Path, monkeypatch: pytes
     os.utime(write(tmp_path / "app", {"same.js": "3"}) / "same.js", (2**32, 2**32))
     node.run(copies.INSTALL)
     assert node.quarantined == []
+
+
+@pytest.mark.parametrize("has_written", [False, True])
+def test_old_code_may_start_if_nothing_was_written(
+    has_written: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        write(tmp_path / "app", {"main.js": "2"} if has_written else {})
+        raise OSError("interrupted")
+
+    node = Standby(tmp_path, monkeypatch, {})
+    monkeypatch.setattr(release_job, "apply_files", fail)
+    node.fail_to_install()
+    assert (index := copies.read_index(node.copy)) is not None
+    assert index.is_unfinished == has_written

@@ -225,7 +225,12 @@ class ReleaseJob:
             if state != index.quarantined:  # Each repetition would otherwise fill the quarantine with the same files.
                 quarantine(self._config, blueprint.needs, paths, kept.append)
                 copies.write_index(self._directory, replace(index, quarantined=state))
-            grpc_event_loop.run(apply_files(blueprint, plan, files, print))
+            try:
+                grpc_event_loop.run(apply_files(blueprint, plan, files, print))
+            except (OSError, Refused):
+                if is_optional and self._plan(blueprint) == whole:  # As on a read-only mount, there is no mixture.
+                    copies.write_index(self._directory, index)
+                raise
             copies.write_index(self._directory, None)  # The copy must not undo an administrator's later downgrade.
         versions = list_names(_name_programs(index.lag), texts.MAX_LISTED)
         installed = msg("upgrades.installed", "installed {packages}", packages=versions)
