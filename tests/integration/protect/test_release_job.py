@@ -9,12 +9,15 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
+from hasys.api.schema import kinds
 from hasys.features.protect.agent import copies
 from hasys.features.protect.steps.preparation import release_job
 from hasys.features.protect.steps.preparation.release_copy import CopiedFiles
 from hasys.model.errors import Refused
 from hasys.reconciler.upgrades.installer import copy_directory
 from hasys.reconciler.upgrades.requests import Request
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.v1 import objects_pb2 as pb
 from tests.support.offered_tree import Source
 from tests.support.surveyed_files import write
 
@@ -91,3 +94,20 @@ def test_old_code_may_start_if_nothing_was_written(
     node.fail_to_install()
     assert (index := copies.read_index(node.copy)) is not None
     assert index.is_unfinished == has_written
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_active_drops_the_copy_that_it_started_without(
+    has_started: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, group = Standby(tmp_path, monkeypatch, {}), pb.Group(metadata=pb.Metadata(name="web"))
+    group.spec.nodes.add(name="n2")
+    group.status.assignment.node = "n2"
+    unit = pb.SystemdUnit(metadata=pb.Metadata(name="shop", group="web"))
+    directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data", group="web"))
+    objects = [kinds.wrap(obj) for obj in (group, unit, directory)]
+    monkeypatch.setattr(release_job.persistent_object_cache, "read_objects", lambda _: objects)
+    if has_started:
+        RuntimeRecords(tmp_path / "resources").write("web", "shop", {"epoch": 1})
+    node.run(copies.OFFER)
+    assert node.copy.exists() != has_started

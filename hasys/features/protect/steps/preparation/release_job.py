@@ -85,6 +85,9 @@ class ReleaseJob:
         for old in copies.list_offers(config):
             if old.startswith(copies.offer_prefix(self._name)):
                 withdraw(config, old)
+        started, scopes = RuntimeRecords(config.run_dir / "resources"), list_scopes(config.name, self._objects)
+        if any(item.name == self._name and len(item.list_started_units(started)) == len(item.units) for item in scopes):
+            self._discard()  # All units run without this node's own copy, so a later restart must not install it.
         for node, lag in lags.items():
             own = [item for item in differences.evaluate(self._group) if item.node == node]
             blueprint = self._survey(lag, own) if lag.has_files else Blueprint(Needs(self._name, config.name))
