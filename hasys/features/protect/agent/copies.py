@@ -35,6 +35,8 @@ class Lag:
     packages: Mapping[str, str] = field(default_factory=dict)
     unversioned: tuple[str, ...] = ()
     """The programs whose code differs although no version shows it, so that the Standby would not be refused."""
+    exceptions: str = ""
+    """A digest of the accepted differences and the local paths, which the copy leaves out."""
 
     @property
     def has_files(self) -> bool:
@@ -65,8 +67,13 @@ def find_lag(group: pb.Group, node: str) -> Lag | None:
         for name in (active, node)
     ]
     name = offer_prefix(group.metadata.name) + digest(group.metadata.uid, group.metadata.generation, facts)
-    lag = Lag(group.metadata.uid, name, releases, packages, unversioned)
+    lag = Lag(group.metadata.uid, name, releases, packages, unversioned, digest_exceptions(group))
     return lag if lag.has_files or packages else None
+
+
+def digest_exceptions(group: pb.Group) -> str:
+    accepted = (item for item in group.status.comparison.acceptances if item.key.startswith(_CONTENT_KEYS))
+    return digest(sorted((item.key, sorted(item.fingerprints.items())) for item in accepted), *group.spec.local_paths)
 
 
 def list_lags(group: pb.Group) -> dict[str, Lag]:

@@ -70,8 +70,8 @@ class ReleaseSupplier:
         copy, stored = self._copies.get(group), self._get_group(group)
         if copy is None or copy.lag.uid != stored.metadata.uid or not copy.provides(needed):
             return False
-        if group in self._unneeded and not needed:  # The Active has taken its change back.
-            return False
+        if not needed and (group in self._unneeded or copy.lag.exceptions != copies.digest_exceptions(stored)):
+            return False  # The Active has taken its change back, or an operator may have decided to keep these files.
         # If the new release has failed elsewhere, this node may have the only one that works.
         return copy.has_run or not stored.status.failures.keys() - {self._node}
 

@@ -231,3 +231,23 @@ async def test_other_release_is_installed_only_on_demand(monkeypatch: pytest.Mon
         node.update()
         await anyio.sleep(60)
         assert (node.has("app", NEEDED), node.has("app", {})) == (True, False)
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+async def test_decision_just_before_the_takeover_prevails_over_the_copy(
+    is_accepted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("n2", monkeypatch) as node:
+        node.compare("1.0", "1.0")
+        facts = {name: pb.Fact(attributes={"value": name}) for name in ("n1", "n2")}
+        node.group.status.comparison.differences.add(key="software:/opt/shop", required=True, nodes=facts)
+        node.update()
+        await anyio.sleep(60)
+        assert node.has("app", {})
+        if is_accepted:
+            difference_updates.set_acceptances(node.group, ["software:/opt/shop"], pb.DifferenceAcceptance())
+        else:
+            node.group.spec.local_paths.append("/opt/shop/generated")
+        node.group.status.assignment.node, node.group.status.phase = "n2", "Starting"
+        node.update()
+        assert not node.has("app", {})
