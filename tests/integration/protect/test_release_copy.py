@@ -106,9 +106,10 @@ def test_only_older_code_is_upgraded_without_a_version(tmp_path: Path, modified:
     assert is_upgrade(source.plan()) == expected
 
 
-def test_code_without_a_version_brings_no_settings(tmp_path: Path) -> None:
-    root, source, _ = offer(tmp_path)
-    write(root, {"app.conf": "this node's own"})
+@pytest.mark.parametrize("name", ["app.conf", "app.yaml", "app.toml", "config.json", "config/db.xml", "app.service"])
+def test_code_without_a_version_brings_no_settings(tmp_path: Path, name: str) -> None:
+    source = Source(root := write(tmp_path / "app", NEW | {name: "a"}), mirrored=(str(root),))
+    write(root, OLD | {name: "this node's own"})
     source.blueprint = without_settings(source.blueprint)
     assert (source.plan().replaced, source.plan().removed) == ([f"{root}/main.js"], [])
 

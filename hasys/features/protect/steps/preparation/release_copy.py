@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
 import zlib
 from collections.abc import Sequence
 from dataclasses import replace
@@ -24,6 +25,10 @@ from hasys.model.errors import Refused
 from hasys.util.files import read_or_empty
 
 _LISTING = "listing"
+_SETTING = re.compile(
+    r"(\.(yaml|toml|cfg|cnf|service|socket|timer)|(conf|settings)[^/]{0,64}(/[^/]{1,64})?\.(json|xml))$"
+)
+"""Units and settings that the survey does not mark. Other JSON and XML files are often a part of the program."""
 
 
 class CopiedFiles(Reader):
@@ -122,7 +127,8 @@ def without_settings(blueprint: Blueprint) -> Blueprint:
     """Return a blueprint that replaces and removes no setting, for a node that could start without it."""
 
     def is_setting(entry: Entry) -> bool:
-        return entry.path.startswith(CONFIG_TREES) or (bool(entry.fact) and not is_code(entry))
+        is_named = bool(entry.fact or _SETTING.search(entry.path))
+        return entry.path.startswith(CONFIG_TREES) or (is_named and not is_code(entry))
 
     entries = (
         entry._replace(is_required=False) if is_setting(entry) else entry
