@@ -188,7 +188,8 @@ def test_takeover_installs_the_copy_of_the_new_release(images: Images) -> None:
         office["n1"].run(f"grep 3.0.0 {_BOARD}/package.json && ! systemctl is-active board meter shop")
         office["n1"].run(f"umount {_SITE}/meter.py")
         _wait_served(office, "n1", 3, 3)
-        assert len(office["n1"].run("ls /etc/hasys/office/n1/data/replaced-files").output.split()) == 1
+        # The first attempt has kept all former files, the second one those that were left, and no other one any.
+        assert len(office["n1"].run("ls /etc/hasys/office/n1/data/replaced-files").output.split()) == 2
         office["n2"].power_on()
         office.wait_redundant("app")
         office.sh("n1", "hasys events --limit 200 | grep -A2 'Package\\|Release'")

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from hasys.api.schema import differences
+from hasys.comparison.software.listing import is_code
 from hasys.config import NodeConfig
 from hasys.config.state import records
 from hasys.model.difference_rules import SOFTWARE_KEY, VERSION_KEY
@@ -45,7 +47,7 @@ class Lag:
 
 def find_lag(group: pb.Group, node: str) -> Lag | None:
     active, stored = group.status.assignment.node, {item.key: item for item in group.status.comparison.differences}
-    if not (active and any(key.startswith((VERSION_KEY, SOFTWARE_KEY, "package:")) for key in stored)):
+    if not (active and any(key.startswith((VERSION_KEY, "package:")) or _names_code(key) for key in stored)):
         return None
     own = [item for item in differences.evaluate(group) if item.node == node and item.key.startswith(_CONTENT_KEYS)]
     releases = {
@@ -55,11 +57,8 @@ def find_lag(group: pb.Group, node: str) -> Lag | None:
     }
     versions = (item for item in own if item.key.startswith(VERSION_KEY))
     is_versioned = any(item.acceptance or stored[item.key].nodes[node].attributes for item in versions)
-    unversioned = tuple(
-        item.key.removeprefix(SOFTWARE_KEY)
-        for item in own
-        if item.needs_attention and item.key.startswith(SOFTWARE_KEY) and not is_versioned
-    )
+    code = (item.key for item in own if item.needs_attention and _names_code(item.key) and not is_versioned)
+    unversioned = tuple(key.partition(":")[2] for key in code)
     packages = find_upgrades(group, node) if uses_dpkg() else {}
     facts = [
         (item.key, bool(item.acceptance), name, sorted(stored[item.key].nodes[name].attributes.items()))
@@ -69,6 +68,11 @@ def find_lag(group: pb.Group, node: str) -> Lag | None:
     name = offer_prefix(group.metadata.name) + digest(group.metadata.uid, group.metadata.generation, facts)
     lag = Lag(group.metadata.uid, name, releases, packages, unversioned, digest_exceptions(group))
     return lag if lag.has_files or packages else None
+
+
+def _names_code(key: str) -> bool:
+    """A file that has a key of its own is not a part of the software around it."""
+    return key.startswith((SOFTWARE_KEY, "program:")) or (key.startswith("file:") and is_code(os.path.basename(key)))
 
 
 def digest_exceptions(group: pb.Group) -> str:

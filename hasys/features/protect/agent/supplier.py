@@ -171,8 +171,8 @@ class ReleaseSupplier:
         if action != INSTALL:
             return msg(
                 "release_copy.not_copied",
-                "the Active's newer software cannot be copied to a Standby ({error}), so a takeover may leave the "
-                "service down; run 'hasys doctor diff {group} --fix'",
+                "the Active's software cannot be copied to a Standby ({error}), so a takeover may fail or run other "
+                "code; run 'hasys doctor diff {group} --fix'",
                 error=problem,
                 group=group,
             )

@@ -189,8 +189,12 @@ class ReleaseJob:
 
     def _plan(self, blueprint: Blueprint) -> FilePlan:
         blueprint = release_copy.with_local_owners(blueprint)
-        # A directory may have become replicated since the survey.
-        blueprint = replace(blueprint, managed_paths=(*blueprint.managed_paths, *list_replicated_paths(self._objects)))
+        # Since the survey, a directory may have become replicated, or the difference of a file may have been accepted.
+        keys = (item.key for item in self._group.status.comparison.acceptances)
+        accepted = (os.path.realpath(key.removeprefix("file:")) for key in keys if key.startswith("file:"))
+        kept = (*blueprint.managed_paths, *list_replicated_paths(self._objects))
+        needs = replace(blueprint.needs, skipped=(*blueprint.needs.skipped, *accepted))
+        blueprint = replace(blueprint, managed_paths=kept, needs=needs)
         if (plan := Gap(self._config, blueprint).files).obstacles:
             raise Refused(join_texts("; ", plan.obstacles[:3]))
         return plan

@@ -205,6 +205,17 @@ async def test_cancelled_installation_is_unfinished_until_a_job_has_waited_for_i
         assert (node.actions, node.is_unfinished("app")) == ([FETCH, INSTALL, INSTALL], False)
 
 
+@pytest.mark.parametrize(
+    ("key", "is_code"), [("program:/opt/a", True), ("file:/opt/a.py", True), ("file:/etc/a", False)]
+)
+def test_single_file_of_code_is_copied_too(key: str, is_code: bool) -> None:
+    node = Node("n2", None)
+    node.compare("1.0", "1.0")
+    facts = {name: pb.Fact(attributes={"content": name, "portable": name}) for name in ("n1", "n2")}
+    node.group.status.comparison.differences.add(key=key, required=True, nodes=facts)
+    assert bool(find_lag(node.group, "n2")) == is_code
+
+
 @pytest.mark.parametrize("is_taken_back", [False, True])
 async def test_code_without_a_version_is_offered_to_the_start(
     is_taken_back: bool, monkeypatch: pytest.MonkeyPatch
