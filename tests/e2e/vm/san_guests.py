@@ -1,0 +1,184 @@
+"""Guests on a SAN: the kernel's iSCSI target in s3, and open-iscsi and multipath-tools with two paths in n1 and n2.
+
+The LUN has a volume group with one logical volume for each file system.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from compileall import compile_dir
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from hasys.lab.shell import run, until
+from tests import ROOT
+from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NET, NODES, SLOW_TIMEOUT, VmEnv, prepare_guest_process
+from tests.e2e.vm.vmlab import image, qemu
+
+DIRECTORY = Path(f"{IMAGE_DIR}-san")
+RECIPE = image.Recipe(
+    packages=(*image.PACKAGES, "targetcli-fb", "open-iscsi", "multipath-tools", "sg3-utils"),
+    modules=(*image.MODULES, "drivers/target", "drivers/scsi", "drivers/uio", "fs/configfs", "block"),
+)
+TARGET = "s3"
+PATHS = (1, 2)
+"""Path N uses the interface ethN and the network 10.99.N.0/24."""
+FILE_SYSTEMS = ("xfs", "ext4")
+LUN_MIB = 400
+BLOCK_BYTES = 4096
+_IQN = "iqn.2026-01.com.example"
+
+_EXPORT_LUN = f"""set -e
+modprobe -a iscsi_target_mod target_core_iblock
+mountpoint -q /sys/kernel/config || mount -t configfs configfs /sys/kernel/config
+mkdir -p /run/dbus /etc/target/pr /var/target/pr /etc/rtslib-fb-target/pr
+setsid dbus-daemon --system --fork >/dev/null 2>&1
+{{
+    echo set global auto_add_default_portal=false auto_save_on_exit=false
+    echo /backstores/block create lun /dev/vdb
+    echo /iscsi create {_IQN}:san
+    echo /iscsi/{_IQN}:san create 2
+    for path in 1 2; do
+        group=/iscsi/{_IQN}:san/tpg$path
+        echo $group/portals create 10.99.$path.3
+        echo $group/luns create /backstores/block/lun
+        echo $group/acls create {_IQN}:n1
+        echo $group/acls create {_IQN}:n2
+        echo $group enable
+    done
+    echo exit
+}} | targetcli
+"""
+"""Each path has a portal group of its own, as each controller of an array has a port of its own."""
+_START_INITIATOR = f"""set -e
+modprobe -a iscsi_tcp sd_mod scsi_dh_alua dm_multipath dm_service_time xfs
+setsid /lib/systemd/systemd-udevd --daemon >/dev/null 2>&1
+echo InitiatorName={_IQN}:$(hostname) >/etc/iscsi/initiatorname.iscsi
+cat >/etc/multipath.conf <<END
+defaults {{
+    find_multipaths no
+    polling_interval 2
+}}
+overrides {{
+    no_path_retry queue
+}}
+blacklist {{
+    devnode "^vd"
+}}
+END
+setsid iscsid >/dev/null 2>&1
+setsid multipathd -d >/run/multipathd.log 2>&1 </dev/null &
+"""
+"""With ``no_path_retry queue``, which many vendors recommend, I/O waits without limit while no path works."""
+_LOG_IN = f"""set -e
+for path in 1 2; do
+    iscsiadm -m node -T {_IQN}:san -p 10.99.$path.3 -o new
+    iscsiadm -m node -T {_IQN}:san -p 10.99.$path.3 --login
+done
+"""
+_CREATE_VOLUMES = """set -e
+vgcreate -q san /dev/mapper/$(multipathd show maps raw format %n)
+lvcreate -qy -L 320M -n xfs san
+lvcreate -qy -L 64M -n ext4 san
+"""
+
+
+@cache
+def _accelerator() -> str:
+    return qemu.probe(DIRECTORY)
+
+
+class SanEnv(VmEnv):
+    """The nodes n1 and n2 and their storage. No hasys node runs until a test starts one."""
+
+    PRELOADED_MODULES = ("tests.e2e.vm.san",)
+    LONG_TIMEOUTS = True
+
+    def __init__(self, directory: Path) -> None:
+        self.lun = directory / "lun.img"
+        super().__init__(directory)
+        self.guests[TARGET] = self._create_guest(TARGET, 3)
+
+    def _build_image(self) -> None:
+        image.ensure(DIRECTORY, RECIPE)
+        compile_dir(ROOT / "hasys", quiet=2)
+
+    def _create_network(self) -> None:
+        super()._create_network()
+        run("ip", "tuntap", "add", f"tap-{TARGET}", "mode", "tap")
+        for path in PATHS:
+            run("ip", "link", "add", f"br{path}", "up", "type", "bridge")
+            for name in (*NODES, TARGET):
+                run("ip", "tuntap", "add", f"san{path}-{name}", "mode", "tap")
+                run("ip", "link", "set", f"san{path}-{name}", "master", f"br{path}", "up")
+
+    def _create_guest(self, name: str, number: int) -> qemu.Guest:
+        taps = {f"tap-{name}": f"{NET}.{number}/24"}
+        taps |= {f"san{path}-{name}": f"10.99.{path}.{number}/24" for path in PATHS}
+        base = str(Path(sys.base_prefix).resolve())
+        shares = [(str(ROOT), str(ROOT)), (str(self.directory / "cluster"), "/cluster")]
+        shares += [] if base.startswith("/usr") else [(base, base)]
+        return qemu.Guest(
+            DIRECTORY, name, self.directory / "run", accelerator=_accelerator(), taps=taps, shares=shares,
+            disks=self._create_disks(name), memory=self.GUEST_MEMORY_MIB, preexec=prepare_guest_process,
+        )  # fmt: skip
+
+    def _create_disks(self, name: str) -> list[str]:
+        if name != TARGET:
+            return super()._create_disks(name)
+        with self.lun.open("wb") as file:
+            file.truncate(LUN_MIB << 20)
+        return [*super()._create_disks(name), str(self.lun)]
+
+    def boot(self) -> None:
+        """Boot all guests, connect the nodes to the LUN, and create the logical volumes."""
+        for guest in self.guests.values():
+            guest.start()
+        for name in NODES:
+            self.wait_boot(name)
+            self.sh(name, _START_INITIATOR)
+            self.start_step_server(name)
+        self.guests[TARGET].wait_boot(1, BOOT_TIMEOUT)
+        self.sh(TARGET, _EXPORT_LUN)
+        for name in NODES:
+            self.sh(name, _LOG_IN)
+        for name in NODES:
+            self.wait_paths(name, len(PATHS))
+        self.sh("n1", _CREATE_VOLUMES)
+        self.sh("n2", "vgchange -q -ay san")
+
+    def create_file_system(self, name: str, fs: str) -> None:
+        options = "-f" if fs == "xfs" else "-F -E lazy_itable_init=0,lazy_journal_init=0"
+        self.sh(name, f"blockdev --flushbufs /dev/san/{fs}; mkfs.{fs} -q {options} /dev/san/{fs}")
+
+    def set_paths(self, name: str, *paths: int, up: bool) -> None:
+        """Pull or plug the cables of a node's paths at the switch, so that the node sees only silence."""
+        for path in paths:
+            run("ip", "link", "set", f"san{path}-{name}", *(("master", f"br{path}") if up else ("nomaster",)))
+
+    def wait_paths(self, name: str, count: int) -> None:
+        """Wait until multipathd on a node uses exactly this many paths."""
+
+        def count_paths() -> int:
+            return self.sh(name, "multipathd show paths raw format '%t %T %o' || true").count("active ready running")
+
+        until(lambda: count_paths() == count, SLOW_TIMEOUT, f"{count} paths on {name}", every=1.0)
+
+    def step(self, name: str, *args: str) -> Any:
+        """Run a step of tests/e2e/vm/san.py on a node, and return its result."""
+        output, status = self.run_step(name, "san", *args)
+        assert status == 0, output
+        return json.loads(output.splitlines()[-1])
+
+    def driver_status(self, name: str, fs: str) -> dict[str, Any]:
+        """Return the state, the message and the events of the driver that runs on a node."""
+        status: dict[str, Any] = json.loads(self.sh(name, f"tail -n 1 /run/san-{fs}.log"))
+        return status
+
+    def blocks_changed_since(self, contents: bytes) -> int:
+        """Return the number of blocks in which the LUN differs from its earlier contents."""
+        with self.lun.open("rb") as file:
+            offsets = range(0, len(contents), BLOCK_BYTES)
+            return sum(file.read(BLOCK_BYTES) != contents[offset : offset + BLOCK_BYTES] for offset in offsets)
