@@ -172,7 +172,7 @@ class MountManager:
             return True
         if mount.type == "xfs":  # After a shutdown even stat fails: xfs_vn_getattr().
             code, output = await self._run(("stat", mount.point), PROBE_TIMEOUT_SECONDS)
-        elif mount.type in EXT_TYPES and _has_ext4_errors(mount):
+        elif mount.type in EXT_TYPES and mount.writable and _has_ext4_errors(mount):
             code, output = await self._run(
                 (sys.executable, "-I", "-S", "-c", _WRITE_PROBE_SCRIPT, mount.point), PROBE_TIMEOUT_SECONDS
             )

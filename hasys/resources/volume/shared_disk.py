@@ -212,7 +212,7 @@ class SharedDiskDriver(Driver):
         Return False if it cannot be unmounted.
         """
         mount = self._find_mount()
-        if mount is not None and "ro" not in self._spec.options and not await self._is_writable(mount):
+        if mount is not None and not await self._is_usable(mount):
             try:
                 await self._unmount(force=True)
             except TemporaryError as e:
@@ -477,7 +477,7 @@ class SharedDiskDriver(Driver):
 
     async def _fail_if_broken(self, mount: Mount) -> bool:
         """Mark the resource as failed if its file system has failed, and return whether it has."""
-        if "ro" in self._spec.options or await self._is_writable(mount):
+        if await self._is_usable(mount):
             return False
         symptom = (
             msg("shared_disk.disk_removed", "{path} lost its disk", path=self._point)
@@ -492,8 +492,8 @@ class SharedDiskDriver(Driver):
         self.set_state(State.FAILED, message)
         return True
 
-    async def _is_writable(self, mount: Mount) -> bool:
-        return mount.writable and not await self._mounts.has_failed(mount)
+    async def _is_usable(self, mount: Mount) -> bool:
+        return (mount.writable or "ro" in self._spec.options) and not await self._mounts.has_failed(mount)
 
     # ------------------------------------------------------------------------------------------------ stop
 

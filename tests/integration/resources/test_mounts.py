@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import anyio
 import pytest
@@ -81,3 +82,12 @@ async def test_command_is_killed_on_timeout_and_has_no_exit_code() -> None:
         await mounts._run(("sleep", "600"))
     assert commands._abandoned <= abandoned
     assert await mounts._run(("echo", "yes"), 10) == (0, "yes\n")
+
+
+async def test_read_only_mount_with_recorded_errors_has_not_failed(
+    manager: FakeMountManager, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.resources.volume.mounts._has_ext4_errors", lambda mount: True)
+    monkeypatch.setattr(manager, "_run", AsyncMock(return_value=(1, "Read-only file system")))
+    assert not await manager.has_failed(*parse_mountinfo("30 22 8:16 / /mnt/x ro - ext4 /dev/sdb ro"))
+    assert await manager.has_failed(*parse_mountinfo("30 22 8:16 / /mnt/x rw - ext4 /dev/sdb rw"))

@@ -10,8 +10,9 @@ from unittest.mock import AsyncMock, Mock
 import anyio
 import pytest
 
+from hasys.model.mount_table import Mount
 from hasys.resources.application.service_interface import ServicePaths
-from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
+from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance, State
 from hasys.resources.volume.shared_disk import DeviceBusy, SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import pattern
@@ -97,3 +98,15 @@ async def test_mount_point_on_hanging_disk_does_not_block_start(monkeypatch: pyt
             await BusyDiskDriver()._create_mount_point()
     finally:
         unblock.set()
+
+
+async def test_read_only_disk_fails_when_its_file_system_has_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A driver that notices the failure but does not report it checks again at once, which blocks the whole agent."""
+    mounts = FakeMounts([])
+    mounts.mounted = [Mount("8:8", "/srv/data", "/dev/sdb", False)]
+    monkeypatch.setattr(mounts, "has_failed", AsyncMock(side_effect=[False] * 5 + [True] * 5))
+    context = DriverContext(ResourceInstance("n1", "web", "disk", 1), AsyncMock(), Mock(), Mock())
+    spec = pb.SharedDiskSpec(device="/dev/sdb", mount_point="/srv/data", options=["ro"])
+    disk = SharedDiskDriver(context, spec, Mock(), mounts)
+    await disk.run()
+    assert disk.condition.state is State.FAILED
