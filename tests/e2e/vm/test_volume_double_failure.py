@@ -1,0 +1,30 @@
+"""D1: the Active of a DRBD volume loses its replication link, and then its power. Run with ``make vm-test``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.e2e.vm.double_failure import cluster_with_volume, fail_twice
+from tests.e2e.vm.drbd_cluster import DrbdClusterEnv
+from tests.e2e.vm.guests import NODES
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
+]
+
+
+@pytest.fixture(scope="module")
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdClusterEnv]:
+    with cluster_with_volume(tmp_path_factory.mktemp("cluster")) as env:
+        yield env
+
+
+def test_volume_without_fencing_loses_synced_writes(env: DrbdClusterEnv) -> None:
+    """The control, which shows that a round can detect a loss. Each round races against the agent's next poll."""
+    for name in NODES:
+        env.sh(name, "sed -i -e '/fencing /d' -e '/fence-peer /d' /etc/drbd.d/data.res && sync && drbdadm adjust data")
+    assert any(fail_twice(env, after_write=True).lost_writes for _ in range(5))
