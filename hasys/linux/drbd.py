@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.model import drbd_status
+from hasys.model import drbd_fencing, drbd_status
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import StatusParseError, Volume
 from hasys.model.errors import HasysError
@@ -31,8 +31,7 @@ class DrbdPaths:
     blocks: Path = Path("/sys/dev/block")
     program_dir: str = ""
     """The directory of the DRBD programs with a trailing slash, or "" to use the search path."""
-    major: int = 147
-    """The major number of DRBD devices (Linux Documentation/admin-guide/devices.txt)."""
+    major: int = drbd_fencing.DRBD_MAJOR
 
     def program_path(self, name: str) -> str:
         return f"{self.program_dir}{name}"
@@ -89,6 +88,16 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
     if volume is None:
         raise down
     return volume
+
+
+async def waits_for_hold(resource: str, device: str, run: RunCommand, paths: DrbdPaths) -> bool | None:
+    """Return whether the volume has the settings of :mod:`hasys.model.drbd_fencing`, or None if that is unknown."""
+    try:
+        code, dump = await run((paths.program_path("drbdadm"), "dump", resource))
+        minor, show = paths.minor(device), await _drbdsetup(run, paths, "show", resource)
+    except HasysError:
+        return None
+    return None if code or minor is None else drbd_fencing.waits_for_hold(minor, dump, show)
 
 
 async def _drbdsetup(run: RunCommand, paths: DrbdPaths, command: str, resource: str, *options: str) -> str:

@@ -20,6 +20,8 @@ from hasys.model.errors import HasysError
 from hasys.model.value_class import value_class
 
 PRIMARY, UP_TO_DATE = "Primary", "UpToDate"
+CONSISTENT = "Consistent"
+"""With a fencing policy, the state of a disk that was up to date and has not met its peer since it was attached."""
 STAND_ALONE = "StandAlone"
 """The state in which DRBD is not connected and does not try to connect, after a split brain or a manual disconnect."""
 FAILED_DISK_STATES = frozenset(("Diskless", "Failed"))
@@ -125,12 +127,14 @@ class Volume:
             return 0.0 if self.out_of_sync_kib else 100.0
         return 100.0 * max(0, self.size - self.out_of_sync_kib) / self.size
 
-    def start_blocker(self) -> str:
+    def start_blocker(self, *, may_be_consistent: bool = False) -> str:
         """Return why nothing may start on this volume now, or "" if there is no obstacle.
 
-        The local data may be outdated, or another node may be using the volume.
+        The local data may be outdated, or another node may be using the volume. If ``may_be_consistent`` is true, a
+        ``Consistent`` disk without a peer counts as up to date, as it does for DRBD without a fencing policy.
         """
-        if self.disk != UP_TO_DATE:
+        is_alone = not any(peer.is_connected for peer in self.peers)
+        if self.disk != UP_TO_DATE and not (may_be_consistent and is_alone and self.disk == CONSISTENT):
             return msg(
                 "drbd_status.local_disk_not_up_to_date",
                 "the local disk is {disk}, not {expected}",

@@ -1,4 +1,4 @@
-"""Query and change DRBD on this machine. State is always read from the kernel, and changed only by ``drbdadm``."""
+"""Query and change DRBD on this machine. State is always read from the kernel, and changed only by its tools."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
+from hasys.model import drbd_fencing
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume
 from hasys.model.errors import HasysError
@@ -31,6 +32,20 @@ class DrbdAdmin:
         Raise ``VolumeDown`` if no part of the volume can be Primary, and ``HasysError`` for any other failure.
         """
         return await drbd.read_volume(resource, device, self._run, self._paths)
+
+    async def waits_for_hold(self, resource: str, device: str) -> bool | None:
+        """Return whether the volume has the ``fence-peer`` handler of hasys, or None if that is unknown."""
+        return await drbd.waits_for_hold(resource, device, self._run, self._paths)
+
+    async def resume_after_lost_peer(self, resource: str, device: str) -> None:
+        """Resume I/O if only a lost peer keeps it suspended. Raise ``HasysError`` if a tool cannot be run.
+
+        This bypasses ``drbdadm``, whose failure to read the configuration may be the reason why no handler returned.
+        """
+        drbdsetup = self._paths.program_path("drbdsetup")
+        _, status = await self._run((drbdsetup, "status", resource))
+        if drbd_fencing.is_suspended_only_by_fencing(status):  # The command would also end any other suspension.
+            await self._run((drbdsetup, "resume-io", str(self._paths.minor(device))))
 
     async def set_role(self, role: str, resource: str, timeout: float) -> str:
         """Make the resource ``primary`` or ``secondary`` within ``timeout`` seconds. Return an error message or "".

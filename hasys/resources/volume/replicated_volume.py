@@ -20,7 +20,7 @@ from collections.abc import Callable
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.drbd import VolumeDown
 from hasys.model.coded_messages import concat, msg
-from hasys.model.drbd_status import FAILED_DISK_STATES, Volume, explain_missed_writes
+from hasys.model.drbd_status import CONSISTENT, FAILED_DISK_STATES, Volume, explain_missed_writes
 from hasys.model.errors import HasysError
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.volume.drbd import DrbdAdmin
@@ -48,6 +48,7 @@ class DrbdReplica:
         self._recorder = recorder
         self.resource, self._device = spec.drbd_resource, spec.device
         self._timeout = duration_field_seconds(spec, "promote_timeout")
+        self._has_our_handler: bool | None = None
 
     @property
     def relies_on_peer(self) -> bool:
@@ -118,7 +119,8 @@ class DrbdReplica:
                     reason=volume.start_blocker(),
                 )
             )
-        if (error := volume.start_blocker()) or volume.is_primary:
+        may_be_consistent = volume.disk == CONSISTENT and await self._check_handler()
+        if (error := volume.start_blocker(may_be_consistent=may_be_consistent)) or volume.is_primary:
             return error
         # DRBD takes the disk for up to date until it has compared it with the peer's.
         is_compared = any(peer.is_in_sync for peer in volume.replicas)
@@ -140,6 +142,12 @@ class DrbdReplica:
                 )
             )
         return error
+
+    async def _check_handler(self) -> bool:
+        """Return whether DRBD runs the ``fence-peer`` handler of hasys. If its tools fail, the last answer counts."""
+        if (answer := await self._drbd.waits_for_hold(self.resource, self._device)) is not None:
+            self._has_our_handler = answer
+        return bool(self._has_our_handler)
 
     async def record_and_check_sync_state(self) -> str:
         """Update the store's replica record, and return what keeps the replicas out of sync, or ""."""

@@ -19,7 +19,7 @@ version: 8.4.11 (api:1/proto:86-101)
 srcversion: 5B6F3F47D6A9B2F8C6F6AB1
 """
 STATES_8 = """\
- {minor}: cs:{state} ro:{role}/{peer_role} ds:{disk}/{peer_disk} C r-----
+ {minor}: cs:{state} ro:{role}/{peer_role} ds:{disk}/{peer_disk} C {io}-----
     ns:0 nr:0 dw:0 dr:0 al:0 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:{oos}
 """
 PROC_9 = """\
@@ -44,16 +44,27 @@ def refuse(code, text):
     sys.stderr.write(s["resource"] + ": State change failed: " + text + "\\n")
     fail(code, "Command 'drbdsetup " + verb + " " + s["resource"] + "' terminated with exit code " + str(code))
 
-if words[0] != s["resource"]:
+if words[0] != (str(s["minor"]) if verb == "resume-io" else s["resource"]):
     fail(10, words[0] + ": No such resource" if name == "drbdsetup" else
          "'" + words[0] + "' not defined in your config (for this host).")
 connected = s["state"] not in ("StandAlone", "WFConnection", "Connecting")
-if name == "drbdsetup":
+if verb == "resume-io":
+    s["suspended"] = ""
+elif verb == "dump":
+    if s["handler"] is None:
+        fail(10, "drbd.d/other.res:1: Parse error")
+    print("resource r0 {{ handlers {{ " + s["handler"] + " }} }}")
+    sys.exit(0)
+elif name == "drbdsetup":
     if not s["up"]:
         fail(10, words[0] + ": No such resource")
     if verb == "show":
         option = "" if s["protocol"] == "C" else "protocol\\t\\t" + s["protocol"] + ";\\n"
+        option += "fencing\\t\\tresource-and-stonith;\\n" if s["fencing"] else ""
         print('resource "r0" {{\\n connection {{\\n net {{\\n' + option + '_name\\t\\t"n2";\\n}}\\n}}\\n}}')
+        sys.exit(0)
+    if "--json" not in words:
+        print(s["resource"], "role:" + s["role"], "suspended:" + s["suspended"] if s["suspended"] else "")
         sys.exit(0)
     peer = dict(volume=0)
     peer["replication-state"] = s["state"] if connected else "Off"
@@ -63,10 +74,13 @@ if name == "drbdsetup":
     connection["peer-role"] = s["peer_role"]
     device = dict(volume=0, minor=s["minor"], size=s["size"])
     device["disk-state"] = s["disk"]
-    print(json.dumps([dict(name=s["resource"], role=s["role"], devices=[device], connections=[connection])]))
+    entry = dict(name=s["resource"], role=s["role"], suspended=bool(s["suspended"]))
+    print(json.dumps([dict(entry, devices=[device], connections=[connection])]))
 elif verb == "primary":
     if connected and s["peer_role"] == "Primary":
         refuse(11, "(-1) Multiple primaries not allowed by config")
+    if s["disk"] == "Consistent" and s["handler"]:
+        s["disk"], s["peer_disk"] = "UpToDate", "Outdated"
     if s["disk"] != "UpToDate" and not (connected and s["peer_disk"] == "UpToDate"):
         refuse(17, "(-2) Need access to UpToDate data")
     s["role"] = "Primary"
@@ -87,6 +101,8 @@ elif verb == "down":
     s["up"], s["role"] = False, "Secondary"
 elif verb == "up":
     s["up"], s["state"] = True, s["searching"]
+    if s["fencing"] and s["disk"] == "UpToDate" and s["peer_disk"] != "Outdated":
+        s["disk"] = "Consistent"
 else:
     fail(20, "Unknown command '" + verb + "'")
 with open({state!r} + ".new", "w") as f:
@@ -94,7 +110,7 @@ with open({state!r} + ".new", "w") as f:
 os.replace({state!r} + ".new", {state!r})
 if s["version"] == 8:
     with open({proc!r} + ".new", "w") as f:
-        f.write({proc_8!r} + ({states_8!r}.format(**s) if s["up"] else ""))
+        f.write({proc_8!r} + ({states_8!r}.format(io="s" if s["suspended"] else "r", **s) if s["up"] else ""))
     os.replace({proc!r} + ".new", {proc!r})
 """
 
@@ -123,6 +139,7 @@ class FakeDrbd:
             "resource": self.resource, "minor": 0, "version": version, "device": device, "searching": self.searching,
             "up": True, "held": False, "size": 65536, "oos": 0, "state": connected, "protocol": "C",
             "role": "Secondary", "disk": "UpToDate", "peer_role": "Secondary", "peer_disk": "UpToDate",
+            "fencing": False, "handler": "", "suspended": "",
         }  # fmt: skip
         text = PROGRAM.format(
             python=sys.executable, state=str(self._state), calls=str(self._calls), proc=str(proc),
@@ -142,7 +159,8 @@ class FakeDrbd:
         """Change the state as an external event would.
 
         The keys are ``role``, ``disk``, ``state``, ``peer_role``, ``peer_disk``, ``oos``, ``up`` and ``held``. ``held``
-        is True or the PID of the process that has the device open.
+        is True or the PID of the process that has the device open. ``fencing`` is whether that policy is set,
+        ``handler`` is its line (None if the file cannot be parsed), and ``suspended`` lists DRBD's reasons for that.
         """
         self._write_state({**json.loads(self._state.read_text()), **changes})
 
@@ -154,7 +172,7 @@ class FakeDrbd:
     def calls(self) -> list[str]:
         """The drbdadm commands that have been run."""
         lines = self._calls.read_text().splitlines() if self._calls.exists() else []
-        return [line for line in lines if not line.startswith(("status", "show"))]
+        return [line for line in lines if not line.startswith(("status", "show", "dump"))]
 
     def run_drbdadm(self, *argv: str) -> tuple[int, str]:
         """Run drbdadm, and return its exit status and output."""
@@ -166,5 +184,5 @@ class FakeDrbd:
 
     def _write_state(self, state: dict[str, Any]) -> None:
         self._state.write_text(json.dumps(state))
-        device_lines = STATES_8.format(**state) if state["up"] else ""
+        device_lines = STATES_8.format(io="s" if state["suspended"] else "r", **state) if state["up"] else ""
         self._proc.write_text(PROC_9 if self.version == 9 else PROC_8 + device_lines)

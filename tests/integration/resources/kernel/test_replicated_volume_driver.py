@@ -12,6 +12,7 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.model.drbd_fencing import handler_line
 from hasys.resources.driver import MountTarget, State, TemporaryError
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.mounts import MountManager
@@ -154,6 +155,28 @@ async def test_b2_volume_without_latest_data_is_not_promoted_and_reports_why(
     assert (harness.is_mounted, harness.drbd.calls) == (False, [])
     await driver.stop(force=False)
     assert harness.drbd.calls == []
+
+
+@pytest.mark.parametrize(
+    ("handler", "state"), [(handler_line(0), State.RUNNING), ('fence-peer "crm-fence-peer.sh";', State.FAILED)]
+)
+async def test_b2_fenced_replica_that_boots_alone_starts_only_with_handler_of_hasys(
+    harness: VolumeHarness, handler: str, state: State
+) -> None:
+    harness.drbd.set(fencing=True, handler=handler, peer_role="Unknown", peer_disk="DUnknown")
+    harness.drbd.run_drbdadm("up", "r0")
+    async with harness.running(harness.driver(promote_timeout=timedelta(seconds=2))) as driver:
+        assert driver.condition.state is state
+    await driver.stop(force=True)
+
+
+@pytest.mark.parametrize(("reasons", "calls"), [("fencing", ["resume-io 0"]), ("user,fencing", []), ("", [])])
+async def test_io_is_resumed_only_if_lost_peer_is_only_reason(
+    harness: VolumeHarness, reasons: str, calls: list[str]
+) -> None:
+    harness.drbd.set(suspended=reasons)
+    await DrbdAdmin(harness.drbd.kernel).resume_after_lost_peer("r0", harness.device)
+    assert harness.drbd.calls == calls
 
 
 async def test_b2_failed_demotion_blocks_stop_and_is_reported(harness: VolumeHarness) -> None:

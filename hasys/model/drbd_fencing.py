@@ -1,0 +1,39 @@
+"""The DRBD settings with which a Primary that has lost its peer waits for hasys. This module performs no I/O.
+
+The *hold* is an empty file that means: the store's record may name the peer, so do not continue without it. DRBD
+suspends I/O when it loses the peer, and its ``fence-peer`` handler returns once there is no hold. Without hasys there
+is none, and DRBD continues at once. The argument is in docs/development/architecture/writes.md.
+"""
+
+from __future__ import annotations
+
+HOLD_DIRECTORY = "/run/drbd"
+"""DRBD's own runtime directory, which is the one that SELinux lets its handlers see. A reboot empties it."""
+HOLD_PREFIX = "hasys-hold-"
+"""The name of a hold consists of this and the ``major:minor`` number of its device."""
+POLICY = "resource-and-stonith"
+POLICY_LINE = f"fencing {POLICY};"
+DRBD_MAJOR = 147
+"""The major number of DRBD devices (Linux Documentation/admin-guide/devices.txt)."""
+
+
+def handler_line(minor: int) -> str:
+    """Return the setting for the section ``handlers``. Exit status 4 tells DRBD that the peer is outdated."""
+    return f'fence-peer "{_handler(minor)}";'
+
+
+def waits_for_hold(minor: int, dump_output: str, show_output: str) -> bool:
+    """Return whether DRBD waits for the hold, given the output of ``drbdadm dump`` and ``drbdsetup show``.
+
+    The handler is read from the resource file each time that it runs, whereas the policy is a setting of the kernel.
+    """
+    return _handler(minor) in dump_output and POLICY in show_output
+
+
+def is_suspended_only_by_fencing(status_output: str) -> bool:
+    """Return whether ``drbdsetup status`` gives a lost peer as the only reason for suspended I/O."""
+    return "suspended:fencing" in status_output.split()
+
+
+def _handler(minor: int) -> str:
+    return f"while test -e {HOLD_DIRECTORY}/{HOLD_PREFIX}{DRBD_MAJOR}:{minor}; do sleep 0.1; done; exit 4"
