@@ -147,8 +147,8 @@ PAST_FAULTS = {
         "A DRBD Primary without a disk marked the only complete replica as outdated when it lost the connection.",
         Bug(
             "resources/volume/in_sync_replicas.py",
-            "in_sync = self.relies_on_peer or any(",
-            "in_sync = any(",
+            "in_sync = self.relies_on_peer or (",
+            "in_sync = (",
             "unit/resources/test_in_sync_replicas.py",
         ),
     ),

@@ -14,6 +14,7 @@ from hasys.api.schema.protobuf_time_conversion import duration, duration_field_s
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.model import scheduled_jobs
 from hasys.model.coded_messages import msg
+from hasys.model.drbd_fencing import HOLD_DIRECTORY, HOLD_PREFIX
 from hasys.ocf.agents import agent_path
 from hasys.ocf.environment import action_environment
 from hasys.ocf.secrets import read_secret_file
@@ -214,8 +215,9 @@ def _render(obj: pb.Object, node: str, variables: dict[str, str]) -> Sequence[st
         case "shared_disk":
             return _render_mount(obj.shared_disk.spec)
         case "replicated_volume":
-            resource = obj.replicated_volume.spec.drbd_resource
-            return (
+            resource, device = obj.replicated_volume.spec.drbd_resource, shlex.quote(obj.replicated_volume.spec.device)
+            return (  # No agent would lift a hold that is left, and DRBD would wait for that.
+                f"ExecStartPre={shell(f'rm -f {HOLD_DIRECTORY}/{HOLD_PREFIX}$(mountpoint -x {device})')}",
                 f"ExecStartPre={command_line('drbdadm', 'primary', resource)}",
                 *_render_mount(obj.replicated_volume.spec),
                 f"ExecStop={command_line('drbdadm', 'secondary', resource)}",

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from hasys.linux import drbd
+from hasys.linux.disks.device import number_of
+from hasys.linux.disks.write_hold import WriteHold
 from hasys.linux.drbd import DrbdPaths
 from hasys.model import drbd_fencing
 from hasys.model.coded_messages import msg
@@ -32,6 +34,9 @@ class DrbdAdmin:
         Raise ``VolumeDown`` if no part of the volume can be Primary, and ``HasysError`` for any other failure.
         """
         return await drbd.read_volume(resource, device, self._run, self._paths)
+
+    def hold(self, device: str) -> WriteHold:
+        return WriteHold(number_of(device))
 
     async def waits_for_hold(self, resource: str, device: str) -> bool | None:
         """Return whether the volume has the ``fence-peer`` handler of hasys, or None if that is unknown."""
@@ -79,6 +84,7 @@ class DrbdAdmin:
 
         If the first attempt fails, ``kill_holders`` is called to end the processes that use the volume.
         """
+        self.hold(device).lift()  # An agent that is gone may have left it.
         try:
             if not (await self.status(resource, device)).is_primary:
                 return ""

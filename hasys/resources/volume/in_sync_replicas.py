@@ -1,8 +1,9 @@
 """Record in the store which replicas of a ReplicatedVolume are in sync. The group moves only to those.
 
 DRBD alone cannot know this. A replica that lost its peer, or was powered off, considers itself up to date. DRBD's
-remedy is the ``fence-peer`` handler, which marks that replica as outdated but must reach its node exactly when that
-node is unreachable. The store needs only a majority, which the node that runs the group has.
+usual remedy marks that replica as outdated, but must reach its node exactly when that node is unreachable. The store
+needs only a majority, which the node that runs the group has. Until the store has answered, a hold keeps DRBD from
+continuing alone (:mod:`hasys.model.drbd_fencing`).
 
 Likewise, a disk that fails cannot note that it has missed writes, and may work again after a reboot. A Primary that
 continues on its peer's disk therefore seals the record, until its own disk is up to date again.
@@ -10,11 +11,13 @@ continues on its peer's disk therefore seals the record, until its own disk is u
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Protocol
 
 import anyio
 
+from hasys.linux.disks.write_hold import WriteHold
+from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import Change, Lead, Pair, Seal
 from hasys.model.drbd_status import FAILED_DISK_STATES, UP_TO_DATE, Volume
 from hasys.model.errors import HasysError, NotFound, Refused
@@ -38,10 +41,23 @@ class VolumeRecordStore(Protocol):
 class InSyncRecorder:
     """The writer of a volume's replica record, used by the node on which the volume is Primary."""
 
-    def __init__(self, instance: ResourceInstance, uid: str, volume_record: VolumeRecordStore) -> None:
-        """Create the recorder. The resource's ``uid`` gives a resource that is recreated under an old name a new
-        history.
+    def __init__(
+        self,
+        instance: ResourceInstance,
+        uid: str,
+        volume_record: VolumeRecordStore,
+        needs_majority: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """Create the recorder.
+
+        :param uid: the resource's, which gives a resource that is recreated under an old name a new history.
+        :param needs_majority: whether this node loses the group without a majority. If not, no write waits.
         """
+        self._needs_majority = needs_majority
+        self._may_name_peer = True
+        """Whether the store may name the peer, whatever the cached record says. An unanswered request can commit."""
+        self.hold_error = ""
+        """Why the last update could not place the hold, and so left the peer out of the record."""
         self._instance, self._uid = instance, uid
         self._volume_record, self._store = volume_record, volume_record.record_store(instance.epoch)
         self.relies_on_peer = False
@@ -58,40 +74,73 @@ class InSyncRecorder:
         record = self._store.record
         return record.sealed and (record.system, record.primary) == (self._uid, self._instance.node)
 
-    async def update(self, volume: Volume) -> None:
-        """Record in the store any change in which DRBD replicas are in sync, unless the store times out.
+    async def update(self, read_status: Callable[[], Awaitable[Volume]], hold: WriteHold) -> tuple[Volume, bool]:
+        """Record any change in which replicas are in sync, and keep the hold for as long as the peer may be recorded.
 
-        Raise :class:`Refused` if another replica is authoritative.
+        Return the state of the volume, and whether it may be written. It may not if the store has to confirm a change
+        and did not. Raise :class:`Refused` if another replica is authoritative. Calls must not overlap.
         """
+        volume, self.hold_error = await read_status(), ""
+        if not (must_wait := self._needs_majority()):
+            hold.lift()
+        elif self._has_record and _is_peer_in_sync(volume) and not hold.exists():
+            try:
+                hold.place()
+            except OSError as e:
+                self.hold_error = msg(
+                    "replicated_volume.hold_failed",
+                    "cannot create {path}: {error}; the other node cannot take over until that is repaired",
+                    path=e.filename,
+                    error=e.strerror,
+                )
+            volume = await read_status()  # DRBD may have continued alone just before the hold existed.
         had_complete_peer = self.relies_on_peer or self.has_missed_writes
-        has_complete_peer = had_complete_peer or any(peer.is_in_sync for peer in volume.replicas)
+        has_complete_peer = had_complete_peer or _is_peer_in_sync(volume)
         is_catching_up = self.has_missed_writes and volume.disk != UP_TO_DATE
         self.relies_on_peer = has_complete_peer and (volume.disk in FAILED_DISK_STATES or is_catching_up)
-        with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
-            while not await self._try_update_replica_record(volume):  # noqa: ASYNC110  # There is no event to wait for.
-                await anyio.sleep(RETRY_SECONDS)
+        is_confirmed = await self._update_replica_record(volume)
+        if not self._may_name_peer:
+            hold.lift()
+        return volume, is_confirmed or not must_wait
 
-    async def _try_update_replica_record(self, volume: Volume) -> bool:
-        """Send the required changes once. Return False if the attempt should be repeated."""
-        generation = self._store.record.generation
-        try:
-            for change in self._required_changes(volume):
-                await self._store.apply(change)
-        except NotFound:  # The store has an earlier version, or the resource is gone.
-            return True
-        except Refused:
-            record = self._store.record
-            if not record.can_serve(self._instance.node):
-                raise
-            return record.generation == generation  # The store learns of a quorum override only later.
-        except HasysError:
-            return False
-        return True
+    @property
+    def _has_record(self) -> bool:
+        """Whether the volume has two replicas. One record cannot describe three."""
+        return len(self._volume_record.other_nodes()) == 1
+
+    async def _update_replica_record(self, volume: Volume) -> bool:
+        """Send the required changes, and return whether the store has confirmed them in time."""
+        with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
+            while True:
+                generation = self._store.record.generation
+                try:
+                    for change in self._required_changes(volume):
+                        await self._apply(change)
+                except NotFound:  # The store has an earlier version, or the resource is gone.
+                    self._may_name_peer = False
+                    return True
+                except Refused:
+                    if not self._store.record.can_serve(self._instance.node):
+                        raise
+                    if self._store.record.generation == generation:  # The group has moved, or runs under an override.
+                        return False
+                except HasysError:
+                    pass
+                else:
+                    return True
+                await anyio.sleep(RETRY_SECONDS)
+        return False
+
+    async def _apply(self, change: Change) -> None:
+        if isinstance(change, Pair) and change.partner:
+            self._may_name_peer = True
+        self._may_name_peer = bool((await self._store.apply(change)).partner)
 
     def _required_changes(self, volume: Volume) -> Iterator[Change]:
         others, record = self._volume_record.other_nodes(), self._store.record
-        system = self._uid if len(others) == 1 else ""  # One record cannot describe three replicas.
+        system = self._uid if self._has_record else ""
         if not system and not record.system:
+            self._may_name_peer = False
             return
         is_leading = (record.system, record.primary, record.epoch) == (
             system,
@@ -100,9 +149,13 @@ class InSyncRecorder:
         )
         if not is_leading or (record.sealed and volume.disk == UP_TO_DATE):
             yield Lead(record.number, system, 0)
-        in_sync = self.relies_on_peer or any(peer.is_in_sync for peer in volume.replicas)
+        in_sync = self.relies_on_peer or (_is_peer_in_sync(volume) and not self.hold_error)
         in_sync_peer = others[0] if system and in_sync else ""
-        if self._store.record.partner != in_sync_peer:
+        if self._store.record.partner != in_sync_peer or self._may_name_peer != bool(in_sync_peer):
             yield Pair(in_sync_peer, 0)
         if in_sync_peer and self.relies_on_peer and not self._store.record.sealed:
             yield Seal()
+
+
+def _is_peer_in_sync(volume: Volume) -> bool:
+    return any(peer.is_in_sync for peer in volume.replicas)

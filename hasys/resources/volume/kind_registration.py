@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import replicated_volume, shared_disk
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 DRBD: ServiceKey[DrbdAdmin] = ServiceKey()
 GET_RECORD: ServiceKey[Callable[[pb.ReplicatedVolume], VolumeRecordStore]] = ServiceKey()
 """Returns access to the store's record of which replicas of a volume are in sync."""
+NEEDS_MAJORITY: ServiceKey[Callable[[str], bool]] = ServiceKey()
+"""Returns whether this node loses a group without a majority. It keeps it with two voters, and under an override."""
 
 
 async def _preflight_block_device(resource: pb.SharedDisk, context: PreflightContext) -> str:
@@ -39,7 +42,9 @@ async def _preflight_block_device(resource: pb.SharedDisk, context: PreflightCon
 
 
 def _create_volume_driver(resource: pb.ReplicatedVolume, context: DriverContext, factory: DriverFactory) -> Driver:
-    recorder = InSyncRecorder(context.instance, resource.metadata.uid, factory.services[GET_RECORD](resource))
+    record = factory.services[GET_RECORD](resource)
+    needs_majority = partial(factory.services[NEEDS_MAJORITY], resource.metadata.group)
+    recorder = InSyncRecorder(context.instance, resource.metadata.uid, record, needs_majority)
     replica = DrbdReplica(context, resource.spec, factory.services[DRBD], recorder)
     return SharedDiskDriver(context, resource.spec, factory.build_service_paths(context), factory.mounts, replica)
 

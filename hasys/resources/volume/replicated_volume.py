@@ -5,7 +5,7 @@ Three safeguards apply:
 - The grant decides which node may mount the volume at all, as for a SharedDisk (hasys/resources/volume/shared_disk.py),
   and a fence unmounts it.
 - The store records which replicas are in sync (hasys/resources/volume/in_sync_replicas.py), and the group moves only to
-  one of those.
+  one of those. After a lost connection, writes wait for that record (hasys/model/drbd_fencing.py).
 - DRBD decides whether the local replica may be used now. It is promoted only with an UpToDate local disk and never by
   force, and DRBD itself refuses while another connected node is Primary.
 
@@ -16,10 +16,13 @@ cleanup, and until then DRBD keeps other nodes from promoting.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
+
+import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.drbd import VolumeDown
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import CONSISTENT, FAILED_DISK_STATES, Volume, explain_missed_writes
 from hasys.model.errors import HasysError
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
@@ -30,6 +33,9 @@ from hasys.v1 import objects_pb2
 
 RETRY_SECONDS = 0.5
 """The delay between attempts to promote."""
+_UNCONFIRMED = msg(
+    "replicated_volume.record_unconfirmed", "the store has not confirmed which replicas are in sync; see 'hasys status'"
+)
 
 
 class DrbdReplica:
@@ -49,14 +55,21 @@ class DrbdReplica:
         self.resource, self._device = spec.drbd_resource, spec.device
         self._timeout = duration_field_seconds(spec, "promote_timeout")
         self._has_our_handler: bool | None = None
+        self._was_suspended_without_hold = False
+        self._record_lock = anyio.Lock()
 
     @property
     def relies_on_peer(self) -> bool:
         """Whether the last check has found that the local disk has failed, and that the peer has every write."""
         return self._recorder is not None and self._recorder.relies_on_peer
 
+    def lift_hold(self) -> None:
+        """Let DRBD continue alone without waiting for the record."""
+        self._drbd.hold(self._device).lift()
+
     async def demote(self) -> None:
-        """Make the volume Secondary unless it is down. Raise :class:`TemporaryError` on failure."""
+        """Make the unmounted volume Secondary unless it is down. Raise :class:`TemporaryError` on failure."""
+        self.lift_hold()
         try:
             is_primary = (await self._drbd.status(self.resource, self._device)).is_primary
             error = await self._drbd.set_role("secondary", self.resource, self._timeout) if is_primary else ""
@@ -73,7 +86,7 @@ class DrbdReplica:
         Raise :class:`PermanentError` on failure.
         """
         async for _ in Attempts(self._timeout, RETRY_SECONDS):
-            if not (error := await self._try_promote()):
+            if not (error := await self._try_promote() or await self._try_record_promotion()):
                 break
             on_wait(
                 msg(
@@ -93,11 +106,14 @@ class DrbdReplica:
                     error=error,
                 )
             )
-        if self._recorder is not None:  # Before anything is written that only this replica has.
-            try:
-                await self._recorder.update(await self._drbd.status(self.resource, self._device))
-            except HasysError as e:
-                raise PermanentError(concat(self.resource, ": ", e)) from None
+
+    async def _try_record_promotion(self) -> str:
+        """Update the record before anything is written that only this replica has. Return the obstacle, or ""."""
+        try:
+            _, may_write = await self._update_record()
+        except HasysError as e:
+            raise PermanentError(concat(self.resource, ": ", e)) from None
+        return "" if may_write else _UNCONFIRMED
 
     async def _try_promote(self) -> str:
         """Try once to promote. Return the obstacle, or "" if the volume is Primary.
@@ -127,6 +143,7 @@ class DrbdReplica:
         if self._recorder is not None and self._recorder.has_missed_writes and not is_compared:
             return explain_missed_writes(self._context.instance.node, self._recorder.in_sync_peer)
         await self._context.wait_for_permit()
+        self.lift_hold()  # Without a peer, the promotion itself runs the handler. A Secondary has no writes to hold.
         try:
             error = await self._drbd.set_role("primary", self.resource, self._timeout)
             promoted = error or (await self._drbd.status(self.resource, self._device)).is_primary
@@ -151,18 +168,38 @@ class DrbdReplica:
 
     async def record_and_check_sync_state(self) -> str:
         """Update the store's replica record, and return what keeps the replicas out of sync, or ""."""
+        before = self._recorder.in_sync_peer if self._recorder is not None else ""
         try:
-            volume = await self._drbd.status(self.resource, self._device)
+            volume, may_write = await self._update_record()
             problem = volume.replication_problems()
             if self._recorder is not None:
-                await self._record_in_sync_replicas(self._recorder, volume, problem)
+                problem = join_texts("; ", filter(None, [problem, self._recorder.hold_error]))
+                self._report_peer_change(self._recorder, before, problem)
+            await self._resume_if_handler_failed(volume)
         except HasysError as e:
             return str(e)
-        return problem
+        return join_texts("; ", [problem, _UNCONFIRMED]) if volume.blocked and not may_write else problem
 
-    async def _record_in_sync_replicas(self, recorder: InSyncRecorder, volume: Volume, problem: str) -> None:
-        before = recorder.in_sync_peer
-        await recorder.update(volume)
+    async def _update_record(self) -> tuple[Volume, bool]:
+        read_status = partial(self._drbd.status, self.resource, self._device)
+        if self._recorder is None:
+            return await read_status(), True
+        async with self._record_lock:
+            return await self._recorder.update(read_status, self._drbd.hold(self._device))
+
+    async def _resume_if_handler_failed(self, volume: Volume) -> None:
+        """Resume I/O that is still suspended one poll after the hold was lifted.
+
+        ``drbdadm`` kills a handler after ten minutes, and runs none if a resource file has an error.
+        """
+        if self._has_our_handler is None:  # Find out while the tools work.
+            await self._check_handler()
+        is_suspended = bool(volume.blocked) and not self._drbd.hold(self._device).exists()
+        was_suspended, self._was_suspended_without_hold = self._was_suspended_without_hold, is_suspended
+        if was_suspended and is_suspended and await self._check_handler():
+            await self._drbd.resume_after_lost_peer(self.resource, self._device)
+
+    def _report_peer_change(self, recorder: InSyncRecorder, before: str, problem: str) -> None:
         if before and not recorder.in_sync_peer:
             self._context.record_event(
                 "PartnerDropped",

@@ -192,6 +192,10 @@ class SharedDiskDriver(Driver):
         if self._find_mount() is not None:
             await self._mounts.flush(self._real_point)
 
+    async def detach(self) -> None:
+        if self._replica is not None:
+            self._replica.lift_hold()
+
     async def stop(self, *, force: bool) -> None:
         if self._find_mount() is not None or (self._mounted_by_us and await self._mounts.is_in_use(self._current_disk)):
             await self._unmount(force=force)

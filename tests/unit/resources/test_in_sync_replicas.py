@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from unittest.mock import Mock
 
 import anyio
 import pytest
@@ -25,6 +26,7 @@ pytestmark = [pytest.mark.anyio, proves("B2")]
 
 IN_SYNC = Volume("Secondary", "UpToDate", 4, (Peer("", "Connected", "Secondary", "UpToDate", 0),))
 DISCONNECTED = Volume("Secondary", "UpToDate", 4, (Peer("", "WFConnection", "Unknown", "DUnknown", 0),))
+SUSPENDED = replace(DISCONNECTED, role="Primary", blocked=english("drbd_status.suspended"))
 RESYNCING = Volume("Secondary", "UpToDate", 4, (Peer("", "SyncSource", "Secondary", "Inconsistent", 4),))
 
 
@@ -37,6 +39,7 @@ class FakeRecordStore:
     node: str = "n1"
     nodes: tuple[str, ...] = ("n1", "n2")
     error: Exception | None = None
+    needs_majority: bool = True
     changes: list[Change] = field(default_factory=list)
 
     def record_store(self, epoch: int) -> FakeRecordStore:
@@ -54,16 +57,46 @@ class FakeRecordStore:
         return self.record
 
 
+@dataclass
+class FakeHold:
+    """A hold in memory."""
+
+    is_placed: bool = False
+    before_place: Callable[[], None] = lambda: None
+
+    def exists(self) -> bool:
+        return self.is_placed
+
+    def place(self) -> None:
+        self.before_place()
+        self.is_placed = True
+
+    def lift(self) -> None:
+        self.is_placed = False
+
+
 class FakeDrbd:
     """A DRBD that reports the volume state that the test sets, and whose promotion always succeeds."""
 
     def __init__(self, volume: Volume) -> None:
-        self.volume = volume
+        self.volume, self.write_hold = volume, FakeHold()
+        self.has_our_handler: bool | None = True
+        self.resumptions = 0
+
+    def hold(self, device: str) -> FakeHold:
+        return self.write_hold
+
+    async def waits_for_hold(self, resource: str, device: str) -> bool | None:
+        return self.has_our_handler
+
+    async def resume_after_lost_peer(self, resource: str, device: str) -> None:
+        self.resumptions += 1
 
     async def status(self, resource: str, device: str) -> Volume:
         return self.volume
 
     async def set_role(self, role: str, resource: str, timeout: float) -> str:
+        assert not self.write_hold.exists(), "without a peer, DRBD would wait for its handler"
         self.volume = Volume("Primary", *(getattr(self.volume, name) for name in ("disk", "size", "peers")))
         return ""
 
@@ -73,9 +106,8 @@ def make_replica(
 ) -> DrbdReplica:
     instance = ResourceInstance(store.node, "db", "data", store.epoch)
     context = DriverContext(instance, anyio.lowlevel.checkpoint, lambda: None, record_event)
-    return DrbdReplica(
-        context, pb.ReplicatedVolumeSpec(drbd_resource="r0"), drbd, InSyncRecorder(instance, "uid", store)
-    )  # type: ignore[arg-type]
+    recorder = InSyncRecorder(instance, "uid", store, lambda: store.needs_majority)
+    return DrbdReplica(context, pb.ReplicatedVolumeSpec(drbd_resource="r0"), drbd, recorder)  # type: ignore[arg-type]
 
 
 def failover_candidates(store: FakeRecordStore) -> list[str]:
@@ -124,14 +156,18 @@ async def test_outdated_replica_is_not_promoted() -> None:
 @pytest.mark.parametrize(
     ("error", "delay"), [(Unavailable("no leader"), STORE_TIMEOUT_SECONDS), (NotFound("an old store"), 0.0)]
 )
-async def test_failing_store_delays_promotion_by_at_most_its_timeout(error: Exception, delay: float) -> None:
-    store, started_at = FakeRecordStore(error=error), anyio.current_time()
+async def test_failing_store_delays_promotion_without_majority_by_at_most_its_timeout(
+    error: Exception, delay: float
+) -> None:
+    store, started_at = FakeRecordStore(error=error, needs_majority=False), anyio.current_time()
     await make_replica(store, FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
     assert anyio.current_time() - started_at == pytest.approx(delay, abs=0.01)
 
 
 async def test_node_under_override_promotes_before_store_knows_of_it() -> None:
-    store = FakeRecordStore(error=Refused("db is not on n2 at epoch 2: n1 has epoch 1"), node="n2")
+    store = FakeRecordStore(
+        error=Refused("db is not on n2 at epoch 2: n1 has epoch 1"), node="n2", needs_majority=False
+    )
     await make_replica(store, FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
     assert len(store.changes) == 1
 
@@ -212,3 +248,102 @@ async def test_node_whose_disk_had_failed_starts_alone_only_if_the_loss_is_accep
     forced = decision.groups["shop"]
     assert (forced.assignment.node, forced.copies["data"].sealed) == ("n1", False)
     assert "CommitsGivenUp" in [event.reason for event in decision.events]
+
+
+async def start(volume: Volume) -> tuple[FakeRecordStore, FakeDrbd, DrbdReplica]:
+    store, drbd = FakeRecordStore(), FakeDrbd(volume)
+    await (replica := make_replica(store, drbd)).promote(lambda reason: None)
+    return store, drbd, replica
+
+
+@pytest.mark.parametrize("error", [Unavailable("no leader"), Refused("db is not assigned to n1")])
+async def test_volume_is_not_mounted_until_store_has_confirmed_the_record(error: Exception) -> None:
+    with pytest.raises(PermanentError, match=pattern("replicated_volume.record_unconfirmed")):
+        await make_replica(FakeRecordStore(error=error), FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
+
+
+async def test_peer_that_is_lost_just_before_the_hold_exists_is_not_recorded() -> None:
+    store, drbd, replica = await start(DISCONNECTED)
+    drbd.volume = IN_SYNC
+    drbd.write_hold.before_place = lambda: setattr(drbd, "volume", DISCONNECTED)
+    await replica.record_and_check_sync_state()
+    assert (failover_candidates(store), drbd.write_hold.exists()) == (["n1"], False)
+
+
+async def test_peer_is_not_recorded_without_a_hold() -> None:
+    store, drbd, replica = await start(DISCONNECTED)
+    drbd.volume, drbd.write_hold.before_place = IN_SYNC, Mock(side_effect=OSError(28, "No space", "/run/drbd"))
+    assert has_message(await replica.record_and_check_sync_state(), "replicated_volume.hold_failed", path="/run/drbd")
+    assert failover_candidates(store) == ["n1"]
+
+
+@pytest.mark.parametrize("error", [Unavailable("no leader"), Refused("db is not assigned to n1")])
+async def test_hold_stays_until_store_has_confirmed_that_peer_is_dropped(error: Exception) -> None:
+    store, drbd, replica = await start(IN_SYNC)
+    drbd.volume, store.error = SUSPENDED, error
+    for _ in range(3):
+        assert has_message(await replica.record_and_check_sync_state(), "replicated_volume.record_unconfirmed")
+    assert (drbd.write_hold.exists(), drbd.resumptions) == (True, 0)
+    store.error = None
+    await replica.record_and_check_sync_state()
+    assert (failover_candidates(store), drbd.write_hold.exists()) == (["n1"], False)
+
+
+@pytest.mark.parametrize("has_agent_restarted", [False, True])
+async def test_unanswered_request_to_record_peer_is_voided_before_hold_is_lifted(has_agent_restarted: bool) -> None:
+    store, drbd, replica = await start(DISCONNECTED)
+    drbd.volume, store.error = IN_SYNC, Unavailable("no answer")
+    await replica.record_and_check_sync_state()
+    generation, drbd.volume = store.record.generation, SUSPENDED
+    replica = make_replica(store, drbd) if has_agent_restarted else replica
+    await replica.record_and_check_sync_state()
+    assert drbd.write_hold.exists()
+    store.error = None
+    await replica.record_and_check_sync_state()
+    assert not drbd.write_hold.exists()
+    with pytest.raises(Refused):
+        apply_change(store.record, Pair("n2", 0), "n1", 1, generation)
+
+
+async def test_agent_that_adopts_a_recorded_peer_places_the_hold() -> None:
+    store, drbd, _ = await start(IN_SYNC)
+    drbd.write_hold.lift()
+    await make_replica(store, drbd).record_and_check_sync_state()
+    assert (failover_candidates(store), drbd.write_hold.exists()) == (["n1", "n2"], True)
+
+
+async def test_writes_do_not_wait_for_the_store_in_a_group_that_runs_without_a_majority() -> None:
+    store, drbd, replica = await start(IN_SYNC)
+    store.error, store.needs_majority = Unavailable("no leader"), False
+    for drbd.volume in (IN_SYNC, SUSPENDED):
+        await replica.record_and_check_sync_state()
+        assert not drbd.write_hold.exists()
+
+
+async def test_volume_without_a_record_has_no_hold() -> None:
+    store, drbd, replica = await start(IN_SYNC)
+    store.nodes = ("n1", "n2", "n3")
+    await replica.record_and_check_sync_state()
+    assert not drbd.write_hold.exists()
+
+
+async def test_hold_ends_with_demotion_and_does_not_block_promotion() -> None:
+    store, drbd, replica = await start(IN_SYNC)
+    await replica.demote()
+    assert not drbd.write_hold.exists()
+    await replica.promote(lambda reason: None)
+    drbd.volume = DISCONNECTED
+    await make_replica(store, drbd).promote(lambda reason: None)
+
+
+@pytest.mark.parametrize(("at_start", "later", "resumptions"), [(True, True, 1), (True, None, 1), (False, False, 0)])
+async def test_io_is_resumed_if_handler_of_hasys_does_not_return(
+    at_start: bool, later: bool | None, resumptions: int
+) -> None:
+    _, drbd, replica = await start(IN_SYNC)
+    drbd.has_our_handler = at_start
+    await replica.record_and_check_sync_state()
+    drbd.volume, drbd.has_our_handler = SUSPENDED, later
+    for expected in (0, resumptions):
+        await replica.record_and_check_sync_state()
+        assert drbd.resumptions == expected
