@@ -17,6 +17,7 @@ from hasys.linux.disks.forced_unmount import ReleasePolicy, ReleaseResult, relea
 from hasys.linux.disks.forked_worker import ProgressCallback, run_with_timeout
 from hasys.linux.disks.mounts_holding_disk import find_related_mounts
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
+from hasys.linux.disks.write_hold import WriteHold
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.mount_table import Mount
 
@@ -73,6 +74,17 @@ class LinuxDiskOperations:
             return not removed or any(self._related_mounts(name, read()) for name, read in self._enter_each_namespace())
 
     # ------------------------------------------------------------------------------------------------ Unmounting
+
+    def lift_hold(self) -> None:
+        """Let the suspended writes of a DRBD volume complete, once no process can learn that they have."""
+        hold = WriteHold(self._number)
+        if not hold.exists():
+            return
+        related = [m for name, read in self._enter_each_namespace() for m in self._related_mounts(name, read())]
+        self._matched_by = HolderCriteria(devices=self._numbers | {m.device for m in related if m.type == "overlay"})
+        self._holders = process_holders.find_holders(self._matched_by)
+        self.kill_holders()
+        hold.lift()
 
     def unmount(self) -> None:
         """Unmount the disk in every namespace, innermost mount first.

@@ -23,6 +23,10 @@ class DiskOperations(Protocol):
 
     def is_in_use(self) -> bool: ...
 
+    def lift_hold(self) -> None:
+        """If the disk has a hold, under which an unmount could wait forever, kill its users and then lift that."""
+        ...
+
     def unmount(self) -> None:
         """Unmount everything that can be unmounted, in every mount namespace."""
         ...
@@ -82,6 +86,8 @@ def release(
     search.
     """
     started, rounds = clock(), 0
+    if policy.kill:
+        disk.lift_hold()
     while True:
         disk.unmount()
         if not disk.is_in_use():

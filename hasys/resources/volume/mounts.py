@@ -16,6 +16,7 @@ from hasys.linux.disks import device as devices
 from hasys.linux.disks import non_process_holders
 from hasys.linux.disks.device import Disk
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
+from hasys.linux.disks.write_hold import WriteHold
 from hasys.model import compat, mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.mount_table import Mount
@@ -149,8 +150,9 @@ class MountManager:
         If ``kill`` is true, kill the processes that use the disk. If ``include_device`` is true, a process that has
         only the device itself open is a blocker too.
         """
-        for mount in self._mounts_of(disk):
-            await self._run(("umount", "--", mount.point))
+        if not (kill and WriteHold(disk.current_device_number).exists()):  # umount(8) could wait for the hold.
+            for mount in self._mounts_of(disk):
+                await self._run(("umount", "--", mount.point))
         if not include_device and not await self.is_in_use(disk):
             return UnmountResult()
         # This runs in the agent's cgroup, because killing must not outlive a fenced agent. The guard uses the same

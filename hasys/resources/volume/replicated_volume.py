@@ -180,6 +180,16 @@ class DrbdReplica:
             return str(e)
         return join_texts("; ", [problem, _UNCONFIRMED]) if volume.blocked and not may_write else problem
 
+    async def try_to_resume_io(self) -> bool:
+        """If DRBD has suspended I/O, update the record. Return False if the hold still keeps it suspended."""
+        try:
+            if not (await self._drbd.status(self.resource, self._device)).blocked:
+                return True
+        except HasysError:
+            return True
+        await self.record_and_check_sync_state()
+        return not self._drbd.hold(self._device).exists()
+
     async def _update_record(self) -> tuple[Volume, bool]:
         read_status = partial(self._drbd.status, self.resource, self._device)
         if self._recorder is None:

@@ -8,7 +8,8 @@ machine the kernel is consulted: a device that is already claimed is not mounted
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -150,7 +151,8 @@ class SharedDiskDriver(Driver):
             if self._find_mount() is None:
                 self.set_state(State.STARTING)
                 try:
-                    await self._fsck_and_mount()
+                    async with self._resuming_io(may_kill=False):
+                        await self._fsck_and_mount()
                 except PermanentError as e:
                     if await self._rescan_size():
                         continue
@@ -447,6 +449,28 @@ class SharedDiskDriver(Driver):
             polls += 1
             await anyio.sleep(POLL_SECONDS)  # The kernel signals changes only through POLLPRI.
 
+    @asynccontextmanager
+    async def _resuming_io(self, *, may_kill: bool) -> AsyncIterator[None]:
+        """Watch DRBD during a block that uses the disk, which would otherwise wait forever after a lost connection.
+
+        If ``may_kill`` is true and the store does not drop the peer, a forced unmount lifts the hold.
+        """
+
+        async def watch(replica: DrbdReplica) -> None:
+            while True:
+                await anyio.sleep(POLL_SECONDS)
+                if not await replica.try_to_resume_io() and may_kill:
+                    await self._mounts.unmount(self._current_disk, self._real_point, kill=True)
+
+        try:
+            async with anyio.create_task_group() as tasks:
+                if self._replica is not None:
+                    tasks.start_soon(watch, self._replica)
+                yield
+                tasks.cancel_scope.cancel()
+        except ExceptionGroup as errors:  # The caller handles a single error.
+            raise errors.exceptions[0] from None
+
     def _set_running(self, replication: str = "") -> None:
         """Report that the disk is mounted, with the state of its replication and the known risks."""
         findings = join_texts("; ", filter(None, self._risks.values()))
@@ -510,9 +534,10 @@ class SharedDiskDriver(Driver):
         """
         if self._busy_since is None:
             self._busy_since = anyio.current_time()
-        blocker, has_processes = await self._mounts.unmount(
-            self._current_disk, self._real_point, kill=False, include_device=include_device
-        )
+        async with self._resuming_io(may_kill=True):
+            blocker, has_processes = await self._mounts.unmount(
+                self._current_disk, self._real_point, kill=False, include_device=include_device
+            )
         if blocker:
             self.set_state(State.STOPPING, self._busy_message(blocker))
         if blocker and (force or anyio.current_time() - self._busy_since >= self._kill_after):

@@ -179,6 +179,40 @@ async def test_io_is_resumed_only_if_lost_peer_is_only_reason(
     assert harness.drbd.calls == calls
 
 
+async def test_suspended_io_is_resumed_during_the_file_system_check(
+    harness: VolumeHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def check_that_waits_for_io() -> None:
+        harness.drbd.set(fencing=True, handler=handler_line(0), suspended="fencing")
+        await until(lambda: "resume-io 0" in harness.drbd.calls)
+
+    monkeypatch.setattr("hasys.resources.volume.shared_disk.POLL_SECONDS", 0.01)
+    monkeypatch.setattr(driver := harness.driver(), "_fsck", check_that_waits_for_io)
+    async with harness.running(driver):
+        assert driver.condition.state is State.RUNNING
+    await driver.stop(force=False)
+
+
+async def test_stop_that_waits_for_the_hold_kills_the_users_and_lifts_it(
+    harness: VolumeHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with harness.running(harness.driver(kill_after=timedelta(hours=1))) as driver:
+        user, hold, run = harness.start_user(), DrbdAdmin().hold(harness.device), driver._mounts._run
+
+    async def run_on_suspended_disk(argv: tuple[str, ...], *timeout: float) -> tuple[int | None, str]:
+        await until(lambda: argv[0] != "umount" or not hold.exists())
+        return await run(argv, *timeout)
+
+    monkeypatch.setattr(driver._mounts, "_run", run_on_suspended_disk)
+    harness.drbd.set(suspended="fencing")
+    hold.place()
+    try:
+        await driver.stop(force=False)
+    finally:
+        hold.lift()
+    assert (harness.is_mounted, harness.drbd.role, user.wait()) == (False, "Secondary", -signal.SIGKILL)
+
+
 async def test_b2_failed_demotion_blocks_stop_and_is_reported(harness: VolumeHarness) -> None:
     async with harness.running(harness.driver()) as driver:
         assert driver.condition.state is State.RUNNING

@@ -16,14 +16,18 @@ class FakeDiskOperations:
     has_loop_device: bool = False
     """Whether an image on the disk is attached to a loop device, in which case no kill frees the disk."""
     can_shut_down: bool = True
+    has_hold: bool = False
     now: float = 0.0
     calls: list[str] = field(default_factory=list)
 
     def is_in_use(self) -> bool:
         return self.holders > 0 or self.has_loop_device
 
+    def lift_hold(self) -> None:
+        self.has_hold = False
+
     def unmount(self) -> None:
-        self.calls.append("unmount")
+        self.calls.append("unmount under a hold" if self.has_hold else "unmount")
 
     def kill_holders(self) -> None:
         self.calls.append("kill")
@@ -80,3 +84,10 @@ def test_fence_retries_without_timeout_when_shutdown_fails() -> None:
     disk = FakeDiskOperations(holders=100, can_shut_down=False)
     assert disk.run_release(FENCE) == (ReleaseResult.FREE, "")
     assert disk.now > 20.0
+
+
+def test_hold_is_lifted_before_the_unmount_only_if_users_may_be_killed() -> None:
+    for policy, call in ((FENCE, "unmount"), (KILL, "unmount"), (UNMOUNT_ONLY, "unmount under a hold")):
+        disk = FakeDiskOperations(has_hold=True)
+        disk.run_release(policy)
+        assert disk.calls == [call]
