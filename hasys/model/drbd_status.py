@@ -22,6 +22,8 @@ from hasys.model.value_class import value_class
 PRIMARY, UP_TO_DATE = "Primary", "UpToDate"
 CONSISTENT = "Consistent"
 """With a fencing policy, the state of a disk that was up to date and has not met its peer since it was attached."""
+OUTDATED = "Outdated"
+"""With a fencing policy, the state of a disk that was disconnected cleanly from a Primary."""
 STAND_ALONE = "StandAlone"
 """The state in which DRBD is not connected and does not try to connect, after a split brain or a manual disconnect."""
 FAILED_DISK_STATES = frozenset(("Diskless", "Failed"))

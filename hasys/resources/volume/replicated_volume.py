@@ -23,7 +23,7 @@ import anyio
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.drbd import VolumeDown
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.drbd_status import CONSISTENT, FAILED_DISK_STATES, Volume, explain_missed_writes
+from hasys.model.drbd_status import CONSISTENT, FAILED_DISK_STATES, OUTDATED, Volume, explain_missed_writes
 from hasys.model.errors import HasysError
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.volume.drbd import DrbdAdmin
@@ -134,6 +134,15 @@ class DrbdReplica:
                     resource=self.resource,
                     reason=volume.start_blocker(),
                 )
+            )
+        if volume.disk == OUTDATED and not any(peer.is_connected for peer in volume.peers):
+            return msg(
+                "replicated_volume.disk_outdated",
+                "{reason}; start the other server, or, to give up its later writes, run 'drbdadm primary --force "
+                "{resource}' and 'drbdadm secondary {resource}' on {node}",
+                reason=volume.start_blocker(),
+                resource=self.resource,
+                node=self._context.instance.node,
             )
         may_be_consistent = volume.disk == CONSISTENT and await self._check_handler()
         if (error := volume.start_blocker(may_be_consistent=may_be_consistent)) or volume.is_primary:

@@ -140,9 +140,16 @@ async def test_b2_start_waits_for_peer_demotion_and_up_to_date_data(harness: Vol
                 error=re.compile(pattern("drbd_status.stand_alone", connection="StandAlone")),
             ),
         ),
+        (
+            {"disk": "Outdated", "state": "WFConnection", "peer_disk": "DUnknown"},
+            pattern(
+                "replicated_volume.promote_timeout",
+                error=re.compile(pattern("replicated_volume.disk_outdated", resource="r0", node="n1")),
+            ),
+        ),
         ({"up": False}, pattern("drbd_device.down", resource="r0")),
     ],
-    ids=["Outdated", "Diskless", "StandAlone", "down"],
+    ids=["Outdated", "Diskless", "StandAlone", "Outdated-alone", "down"],
 )
 async def test_b2_volume_without_latest_data_is_not_promoted_and_reports_why(
     harness: VolumeHarness, changes: dict[str, object], reason: str
