@@ -40,6 +40,16 @@ class Fault:
 
 
 PAST_FAULTS = {
+    "drbd-continues-before-record": Fault(
+        "0.6.0",
+        "A failover lost synced writes if the Active failed just after its DRBD connection had broken.",
+        Bug(
+            "resources/volume/in_sync_replicas.py",
+            "if not self._may_name_peer:",
+            "if not _is_peer_in_sync(volume):",
+            "unit/resources/test_in_sync_replicas.py",
+        ),
+    ),
     "repair-overwrites-late-write": Fault(
         "0.6.0",
         "A repair destroyed what was written to a file after the quarantine had got its copy.",
@@ -426,6 +436,18 @@ PAST_FAULTS = {
 
 BUGS = {
     **{name: fault.bug for name, fault in PAST_FAULTS.items()},
+    "drbd-peer-recorded-from-status-before-hold": Bug(
+        "resources/volume/in_sync_replicas.py",
+        "volume = await read_status()  #",
+        "pass  #",
+        "unit/resources/test_in_sync_replicas.py",
+    ),
+    "drbd-mounted-before-record": Bug(
+        "resources/volume/in_sync_replicas.py",
+        "is_confirmed or not must_wait",
+        "True",
+        "unit/resources/test_in_sync_replicas.py",
+    ),
     "no-drift-margin": Bug(
         "model/timing.py", "return ttl * (1 + RHO) / (1 - RHO)", "return ttl", "unit/model unit/lease"
     ),

@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
+from hasys.model.drbd_fencing import POLICY_LINE, handler_line
 from hasys.model.errors import Refused
 
 FIRST_PORT, LAST_PORT = 7788, 7988
@@ -147,9 +148,12 @@ def render_resource_file(plan: VolumePlan) -> str:
 
     ``ping-int`` and ``ping-timeout`` are 3 s and 1 s instead of the default 10 s and 0.5 s. They determine how long
     writes and a takeover wait when the peer is lost.
+
+    :mod:`hasys.model.drbd_fencing` explains ``fencing`` and its handler.
     """
     is_drbd9 = plan.drbd >= 9
     options = "  options {\n    auto-promote no;\n  }\n" if is_drbd9 else ""
+    net_fencing, disk_fencing = (f"    {POLICY_LINE}\n", "") if is_drbd9 else ("", f"    {POLICY_LINE}\n")
     host_sections = "".join(
         _render_host_section(plan, replica, f"    node-id {number};\n" if is_drbd9 else "")
         for number, replica in enumerate(plan.sides)
@@ -169,10 +173,13 @@ resource {plan.name} {{
     ping-int 3;
     ping-timeout 10;
     verify-alg crc32c;
-  }}
+{net_fencing}  }}
   disk {{
     on-io-error detach;
     c-min-rate 10M;
+{disk_fencing}  }}
+  handlers {{
+    {handler_line(plan.minor)}
   }}
   startup {{
     wfc-timeout 5;

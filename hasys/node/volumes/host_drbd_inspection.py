@@ -154,11 +154,16 @@ def read_plan(name: str) -> VolumePlan | None:
 
 def read_status(resource: str, device: str) -> Volume:
     """Return the DRBD status of a volume. Raises :class:`hasys.linux.drbd.VolumeDown` or another ``HasysError``."""
+    return anyio.run(drbd.read_volume, resource, device, _run_command, drbd.DrbdPaths())
 
-    async def run_command(argv: tuple[str, ...]) -> tuple[int | None, str]:
-        return run_unchecked(*argv)
 
-    return anyio.run(drbd.read_volume, resource, device, run_command, drbd.DrbdPaths())
+def waits_for_hold(resource: str, device: str) -> bool | None:
+    """Return whether the volume has the ``fence-peer`` handler of hasys, or None if that is unknown."""
+    return anyio.run(drbd.waits_for_hold, resource, device, _run_command, drbd.DrbdPaths())
+
+
+async def _run_command(argv: tuple[str, ...]) -> tuple[int | None, str]:
+    return run_unchecked(*argv)
 
 
 # ---------------------------------------------------------------- disks

@@ -79,7 +79,10 @@ def state(resource: str, device: str) -> steps.VolumeState:
         volume = volumes_host.read_status(resource, device)
     except VolumeDown as e:
         return {"down": str(e)}
-    return serialize_volume(volume)
+    result = serialize_volume(volume)
+    if (waits_for_hold := volumes_host.waits_for_hold(resource, device)) is not None:
+        result["waits_for_hold"] = waits_for_hold
+    return result
 
 
 def serialize_volume(volume: Volume) -> steps.VolumeState:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from tests.e2e.vm.double_failure import cluster_with_volume, fail_twice
 from tests.e2e.vm.drbd_cluster import DrbdClusterEnv
 from tests.e2e.vm.guests import NODES
+from tests.proofs import proves
 
 pytestmark = [
     pytest.mark.long,
@@ -16,11 +18,22 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
+ROUNDS = int(os.environ.get("HASYS_TIMES", "20"))
+
 
 @pytest.fixture(scope="module")
 def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdClusterEnv]:
     with cluster_with_volume(tmp_path_factory.mktemp("cluster")) as env:
         yield env
+
+
+@proves("D1", "B2")
+def test_d1_no_synced_write_is_lost_in_double_failures(env: DrbdClusterEnv) -> None:
+    outcomes = []
+    for number in range(ROUNDS):
+        outcomes.append(fail_twice(env, after_write=number % 2 == 0, drop_packets=number % 5 == 3))
+        assert not outcomes[-1].lost_writes, f"round {number}"
+    assert {outcome.has_failed_over for outcome in outcomes} == {True, False}
 
 
 def test_volume_without_fencing_loses_synced_writes(env: DrbdClusterEnv) -> None:

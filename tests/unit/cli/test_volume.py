@@ -14,7 +14,7 @@ import pytest
 
 from hasys.cli.commands.volume import commands
 from hasys.config import Member
-from hasys.model import drbd_volume_config
+from hasys.model import drbd_fencing, drbd_volume_config
 from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
 from hasys.node.volumes import data_import, provisioning, step_command
@@ -123,6 +123,9 @@ def test_resource_file_embeds_plan_and_disables_automatic_drbd_decisions() -> No
         assert text.count("disconnect;") == 4
         assert "address ipv6 [fd00::2]:7789;" in text
         assert ("auto-promote no;" in text) is (version == 9)
+        assert re.search(("net" if version == 9 else "disk") + r" \{[^}]*fencing resource-and-stonith;", text)
+        assert drbd_fencing.waits_for_hold(PLAN.minor, text, text)
+        assert not drbd_fencing.waits_for_hold(PLAN.minor + 1, text, text)
     assert drbd_volume_config.from_resource_file("resource data { }") is None
     with pytest.raises(Refused, match=pattern("volume_plan.unreadable")):
         drbd_volume_config.from_resource_file("# plan: {}")
@@ -181,6 +184,13 @@ def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, simulated: Si
     (listed_volume,) = json.loads(hasys("volume", "status", "data", "-o", "json").output)
     assert listed_volume["nodes"][0]["outOfSync"] == 1 << 32
     assert hasys("volume", "status", "other").exit_code == 1
+
+
+def test_status_names_the_node_that_lacks_the_fence_peer_handler(hasys: Run, simulated: SimulatedCluster) -> None:
+    state = {"role": "Secondary", "disk": "UpToDate", "size": 8, "peers": []}
+    VolumeSteps(simulated, lambda step, node, arguments: {**state, "waits_for_hold": node == "n1"})
+    simulated.apply(group_manifest("db"), volume_manifest("data"))
+    assert re.search(pattern("cli_volume.no_fencing", volume="data", names="n2"), hasys("volume", "status").output)
 
 
 def test_shell_completes_volume_names(simulated: SimulatedCluster) -> None:

@@ -37,13 +37,15 @@ class PeerState(TypedDict):
 
 
 class VolumeState(TypedDict, total=False):
-    """A volume as DRBD sees it on one node, with amounts in KiB. It has either ``down`` or all other members."""
+    """A volume as DRBD sees it on one node, with amounts in KiB. It has either ``down`` or the other members."""
 
     down: str
     role: str
     disk: str
     size: int
     peers: list[PeerState]
+    waits_for_hold: bool
+    """Whether DRBD has the settings of :mod:`hasys.model.drbd_fencing`. Absent if that is unknown."""
 
 
 class CopyProgress(TypedDict):

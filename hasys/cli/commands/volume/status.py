@@ -82,6 +82,16 @@ def problem_and_fix_lines(volume: VolumeInfo, by_node: dict[str, VolumeState]) -
             volume=volume.name,
             names=", ".join(standalone),
         )
+    if len(by_node) == 2 and (
+        names := [node for node, state in by_node.items() if not state.get("waits_for_hold", True)]
+    ):
+        yield msg(
+            "cli_volume.no_fencing",
+            "{volume} can lose synced writes in a double failure, because DRBD on {names} lacks the fence-peer handler "
+            "of hasys; see ReplicatedVolume in 'hasys help --manual resources'",
+            volume=volume.name,
+            names=", ".join(names),
+        )
 
 
 def json_document(volume: VolumeInfo, by_node: dict[str, VolumeState]) -> dict[str, Any]:
