@@ -113,7 +113,10 @@ class DrbdReplica:
             _, may_write = await self._update_record()
         except HasysError as e:
             raise PermanentError(concat(self.resource, ": ", e)) from None
-        return "" if may_write else _UNCONFIRMED
+        if may_write:
+            return ""
+        await self._check_handler()
+        return "" if self._has_our_handler is False else _UNCONFIRMED  # Without it, no other write waits either.
 
     async def _try_promote(self) -> str:
         """Try once to promote. Return the obstacle, or "" if the volume is Primary.
@@ -192,12 +195,16 @@ class DrbdReplica:
     async def try_to_resume_io(self) -> bool:
         """If DRBD has suspended I/O, update the record. Return False if the hold still keeps it suspended."""
         try:
-            if not (await self._drbd.status(self.resource, self._device)).blocked:
-                return True
+            volume = await self._drbd.status(self.resource, self._device)
         except HasysError:
             return True
+        if not (volume.blocked and volume.is_primary):  # A Secondary may yet be refused, so it must not lead.
+            return True
         await self.record_and_check_sync_state()
-        return not self._drbd.hold(self._device).exists()
+        if all(peer.is_connected for peer in volume.replicas) or not self._drbd.hold(self._device).exists():
+            return True
+        await self._check_handler()
+        return self._has_our_handler is False  # Without the handler the hold is inert, and lifting it would not help.
 
     async def _update_record(self) -> tuple[Volume, bool]:
         read_status = partial(self._drbd.status, self.resource, self._device)

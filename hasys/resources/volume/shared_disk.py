@@ -540,6 +540,8 @@ class SharedDiskDriver(Driver):
             )
         if blocker:
             self.set_state(State.STOPPING, self._busy_message(blocker))
+            if self._replica is not None and not force:  # A busy unmount returns before the first poll.
+                await self._replica.try_to_resume_io()
         if blocker and (force or anyio.current_time() - self._busy_since >= self._kill_after):
             if blocker != self._killed_holders and has_processes:
                 self.context.record_event(

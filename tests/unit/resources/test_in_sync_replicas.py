@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from unittest.mock import Mock
+from datetime import timedelta
+from unittest.mock import AsyncMock, Mock
 
 import anyio
 import pytest
@@ -14,9 +15,10 @@ from hasys.model.database_replica_record import Change, Lead, Pair, ReplicaRecor
 from hasys.model.drbd_status import Peer, Volume
 from hasys.model.errors import NotFound, Refused, Unavailable
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
-from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
+from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance, TemporaryError
 from hasys.resources.volume.in_sync_replicas import STORE_TIMEOUT_SECONDS, InSyncRecorder
 from hasys.resources.volume.replicated_volume import DrbdReplica
+from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import english, has_message, pattern
@@ -347,3 +349,39 @@ async def test_io_is_resumed_if_handler_of_hasys_does_not_return(
     for expected in (0, resumptions):
         await replica.record_and_check_sync_state()
         assert drbd.resumptions == expected
+
+
+async def test_blocked_secondary_does_not_change_the_record() -> None:
+    store, _, _ = await lose_local_disk()
+    store.epoch, record = store.epoch + 1, store.record
+    drbd = FakeDrbd(replace(DISCONNECTED, blocked=english("drbd_status.no_quorum")))
+    await make_replica(store, drbd).try_to_resume_io()
+    assert store.record == record
+
+
+@pytest.mark.parametrize(
+    ("has_our_handler", "peers", "waits"),
+    [(True, DISCONNECTED.peers, True), (False, DISCONNECTED.peers, False), (True, IN_SYNC.peers, False)],
+)
+async def test_stop_kills_users_only_if_the_hold_is_what_suspends_io(
+    has_our_handler: bool, peers: tuple[Peer, ...], waits: bool
+) -> None:
+    store, drbd, replica = await start(IN_SYNC)
+    drbd.has_our_handler, drbd.volume = has_our_handler, replace(SUSPENDED, peers=peers)
+    store.error = Refused("db is not assigned to n1")
+    assert await replica.try_to_resume_io() is not waits
+
+
+async def test_volume_without_the_handler_is_mounted_although_the_store_fails() -> None:
+    drbd = FakeDrbd(DISCONNECTED)
+    drbd.has_our_handler = False
+    await make_replica(FakeRecordStore(error=Unavailable("no leader")), drbd).promote(lambda reason: None)
+
+
+async def test_stop_that_waits_for_users_drops_a_lost_peer() -> None:
+    store, drbd, replica = await start(IN_SYNC)
+    drbd.volume, mounts = SUSPENDED, Mock(unmount=AsyncMock(return_value=("process 812 (tar)", True)))
+    driver = SharedDiskDriver(Mock(), pb.ReplicatedVolumeSpec(kill_after=timedelta(hours=1)), Mock(), mounts, replica)
+    with pytest.raises(TemporaryError):
+        await driver._unmount(force=False)
+    assert (failover_candidates(store), drbd.write_hold.exists()) == (["n1"], False)

@@ -211,7 +211,7 @@ async def test_stop_that_waits_for_the_hold_kills_the_users_and_lifts_it(
         return await run(argv, *timeout)
 
     monkeypatch.setattr(driver._mounts, "_run", run_on_suspended_disk)
-    harness.drbd.set(suspended="fencing")
+    harness.drbd.set(fencing=True, handler=handler_line(0), suspended="fencing", state="WFConnection")
     hold.place()
     try:
         await driver.stop(force=False)
