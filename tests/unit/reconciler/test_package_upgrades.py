@@ -519,8 +519,9 @@ async def test_unreadable_record_hardly_delays_a_unit_whose_data_has_started(tmp
     gate = Gate(tmp_path, "1.0-1", OLD)
     gate.cache.resources("app")["web"].spec.after.append("data")
     gate.readable_at = math.inf
-    with anyio.fail_after(5):
-        await gate.admit(unit("web"))
+    began = anyio.current_time()  # The clock would jump to a deadline while a thread compares the programs.
+    await gate.admit(unit("web"))
+    assert anyio.current_time() - began < 5
     assert gate.events == ["PackageUpdateFailed"]
 
 
