@@ -49,6 +49,16 @@ def dpkg_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DPKG_ADMINDIR", str(tmp_path))
 
 
+@pytest.fixture(autouse=True)
+def without_disk_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The virtual clock would jump to the next deadline while a thread compares the programs."""
+
+    async def access(_: str, function: Callable[..., object], *arguments: object, timeout: float) -> object:
+        return function(*arguments)
+
+    monkeypatch.setattr("hasys.resources.disk_threads.access", access)
+
+
 @contextmanager
 def locking_dpkg(directory: Path) -> Iterator[int]:
     """Hold the lock as apt does while it downloads, before any hook has run. Yield the PID of the holder."""
@@ -519,9 +529,8 @@ async def test_unreadable_record_hardly_delays_a_unit_whose_data_has_started(tmp
     gate = Gate(tmp_path, "1.0-1", OLD)
     gate.cache.resources("app")["web"].spec.after.append("data")
     gate.readable_at = math.inf
-    began = anyio.current_time()  # The clock would jump to a deadline while a thread compares the programs.
-    await gate.admit(unit("web"))
-    assert anyio.current_time() - began < 5
+    with anyio.fail_after(5):
+        await gate.admit(unit("web"))
     assert gate.events == ["PackageUpdateFailed"]
 
 
