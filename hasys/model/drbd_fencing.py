@@ -7,10 +7,8 @@ is none, and DRBD continues at once. The argument is in docs/development/archite
 
 from __future__ import annotations
 
-HOLD_DIRECTORY = "/run/drbd"
-"""DRBD's own runtime directory, which is the one that SELinux lets its handlers see. A reboot empties it."""
-HOLD_PREFIX = "hasys-hold-"
-"""The name of a hold consists of this and the ``major:minor`` number of its device."""
+from hasys.model.mount_table import HOLD_DIRECTORY, HOLD_PREFIX
+
 POLICY = "resource-and-stonith"
 POLICY_LINE = f"fencing {POLICY};"
 DRBD_MAJOR = 147

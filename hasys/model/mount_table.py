@@ -11,6 +11,10 @@ from dataclasses import field
 
 from hasys.model.value_class import value_class
 
+HOLD_DIRECTORY = "/run/drbd"
+"""DRBD's own runtime directory, which is the one that SELinux lets its handlers see. A reboot empties it."""
+HOLD_PREFIX = "hasys-hold-"
+"""With the ``major:minor`` number of a device, it names the hold that a fence lifts before it unmounts the device."""
 MOUNTINFO_PATH = "/proc/self/mountinfo"
 """The mount table of the calling process's mount namespace."""
 NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.ceph-fuse", "fuse.glusterfs", "lustre")

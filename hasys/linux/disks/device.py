@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from hasys.model.mount_table import HOLD_DIRECTORY, HOLD_PREFIX
 from hasys.model.value_class import value_class
 
 SYS = Path("/sys")
@@ -198,3 +199,25 @@ def _device_node(number: str, path: str = "") -> Iterator[str]:
         yield temporary
     finally:
         os.unlink(temporary)
+
+
+class WriteHold:
+    """The file that keeps DRBD's I/O suspended after it has lost its peer. See :mod:`hasys.model.drbd_fencing`.
+
+    The device is named by its ``major:minor`` number. The file is in memory, so no call waits for a disk.
+    """
+
+    def __init__(self, number: str, directory: str = HOLD_DIRECTORY) -> None:
+        self._directory, self._path = directory, f"{directory}/{HOLD_PREFIX}{number}"
+
+    def exists(self) -> bool:
+        return os.path.exists(self._path)
+
+    def place(self) -> None:
+        """Create the hold. Raise ``OSError`` on failure."""
+        os.makedirs(self._directory, exist_ok=True)
+        os.close(os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644))
+
+    def lift(self) -> None:
+        with suppress(FileNotFoundError):
+            os.unlink(self._path)

@@ -12,12 +12,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.linux.disks import device, mount_namespaces, non_process_holders, process_holders
-from hasys.linux.disks.device import Disk
+from hasys.linux.disks.device import Disk, WriteHold
 from hasys.linux.disks.forced_unmount import ReleasePolicy, ReleaseResult, release
 from hasys.linux.disks.forked_worker import ProgressCallback, run_with_timeout
 from hasys.linux.disks.mounts_holding_disk import find_related_mounts
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
-from hasys.linux.disks.write_hold import WriteHold
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.mount_table import Mount
 

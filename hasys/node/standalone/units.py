@@ -14,7 +14,7 @@ from hasys.api.schema.protobuf_time_conversion import duration, duration_field_s
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.model import scheduled_jobs
 from hasys.model.coded_messages import msg
-from hasys.model.drbd_fencing import HOLD_DIRECTORY, HOLD_PREFIX
+from hasys.model.mount_table import HOLD_DIRECTORY, HOLD_PREFIX
 from hasys.ocf.agents import agent_path
 from hasys.ocf.environment import action_environment
 from hasys.ocf.secrets import read_secret_file

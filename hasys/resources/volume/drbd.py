@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from hasys.linux import drbd
-from hasys.linux.disks.device import number_of
-from hasys.linux.disks.write_hold import WriteHold
+from hasys.linux.disks.device import WriteHold, number_of
 from hasys.linux.drbd import DrbdPaths
 from hasys.model import drbd_fencing
 from hasys.model.coded_messages import msg

@@ -16,7 +16,7 @@ from typing import Protocol
 
 import anyio
 
-from hasys.linux.disks.write_hold import WriteHold
+from hasys.linux.disks.device import WriteHold
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import Change, Lead, Pair, Seal
 from hasys.model.drbd_status import FAILED_DISK_STATES, UP_TO_DATE, Volume

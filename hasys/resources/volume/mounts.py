@@ -14,9 +14,8 @@ from typing import NamedTuple
 from hasys.linux import procfs
 from hasys.linux.disks import device as devices
 from hasys.linux.disks import non_process_holders
-from hasys.linux.disks.device import Disk
+from hasys.linux.disks.device import Disk, WriteHold
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
-from hasys.linux.disks.write_hold import WriteHold
 from hasys.model import compat, mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.mount_table import Mount
