@@ -256,6 +256,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         running_jobs=tuple(filter(is_job_name, status.running_jobs[:MAX_REPORTED_RUNS])),
         jobs_endless=status.jobs_endless,
         progress=status.progress,
+        refused=status.refused,
     )
 
 

@@ -193,6 +193,8 @@ class Resource:
     """Whether none of the running jobs is expected to end."""
     progress: int = 0
     """A counter that rises while a long start or stop makes progress."""
+    refused: bool = False
+    """Whether it has failed without being started, because the node's software does not suit the data."""
 
     @property
     def key(self) -> str:

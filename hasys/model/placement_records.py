@@ -192,6 +192,8 @@ class GroupFailureRecord:
     epoch: int
     message: str
     count: int = 1
+    refused: bool = False
+    """Whether the node only refused the start. The failure is then forgotten once that node reports its repair."""
 
 
 @value_class

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from enum import StrEnum
 
-from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.cluster_view import ClusterView, Group, Resource
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import SEVERE_LEVEL
@@ -215,15 +215,23 @@ def start_attempt_deadline(group: Group, view: ClusterView) -> float:
     return max(moment for moment in since if moment is not None) + IDLE_TIMEOUT_SECONDS
 
 
-def describe_failed_vital_resources(group: Group) -> str:
-    """Describe the vital resources that have failed at the current epoch and attempt, or return "" if none has."""
-    parts = [
-        msg("placement.resource_failed", "{resource} failed on {node}", resource=resource.name, node=resource.node)
-        + (concat(": ", resource.message) if resource.message else "")
+def list_failed_vital_resources(group: Group) -> list[Resource]:
+    """Return the vital resources that have failed at the current epoch and attempt."""
+    return [
+        resource
         for resource in group.resources
         if resource.essential
         and not resource.deleting
         and resource.state is ResourceState.FAILED
         and group.is_resource_report_current(resource)
+    ]
+
+
+def describe_failed_vital_resources(group: Group) -> str:
+    """Describe those resources, or return "" if there are none."""
+    parts = [
+        msg("placement.resource_failed", "{resource} failed on {node}", resource=resource.name, node=resource.node)
+        + (concat(": ", resource.message) if resource.message else "")
+        for resource in list_failed_vital_resources(group)
     ]
     return join_texts("; ", parts)

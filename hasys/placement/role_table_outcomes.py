@@ -31,7 +31,13 @@ from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, has_stale_reports, phase_of
 from hasys.placement.node_conditions import NO_AGENT, discovery_deadline
-from hasys.placement.role_table import AutomationPolicy, GroupSituation, Outcome, automation_policy_of
+from hasys.placement.role_table import (
+    AutomationPolicy,
+    GroupSituation,
+    Outcome,
+    automation_policy_of,
+    list_failed_vital_resources,
+)
 
 FORGET_FAILURES_SECONDS = 600.0
 """The time in the Running phase after which earlier failures are forgotten. Each node is tried once until then."""
@@ -453,7 +459,8 @@ def _count_failure(builder: DecisionBuilder, name: str, cause: str) -> None:
     group = builder.groups[name]
     holder, epoch = group.assignment.node, group.assignment.epoch
     previous = group.record.failures.get(holder)
-    failure = GroupFailureRecord(epoch, cause, previous.count + 1 if previous else 1)
+    is_refused = {resource.refused for resource in list_failed_vital_resources(group)} == {True}
+    failure = GroupFailureRecord(epoch, cause, previous.count + 1 if previous else 1, is_refused)
     elsewhere = {node: previous for node, previous in group.record.failures.items() if node != holder}
     builder.set_group_record(name, replace(group.record, failures={**elsewhere, holder: failure}))
     builder.add_group_event(name, "StartFailed", node=holder, cause=cause)

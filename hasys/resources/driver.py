@@ -22,6 +22,10 @@ class PermanentError(HasysError):
     """A failure that persists until someone changes the resource or the machine. The message says what to change."""
 
 
+class StartRefused(PermanentError):
+    """Nothing was started, because the software of this node does not suit the data."""
+
+
 class TemporaryError(HasysError):
     """A failure that may resolve by itself, so the caller should retry."""
 
@@ -144,6 +148,8 @@ class ResourceCondition:
     """The scheduled jobs that have a run in progress. They too last until the next update."""
     jobs_endless: bool = False
     """Whether none of them is expected to end."""
+    refused: bool = False
+    """Whether the failure is a :class:`StartRefused`. It too lasts until the next update."""
     progress: int = 0
     """A counter that rises while a long start or stop makes progress. It lasts until the state changes."""
     commits_waiting_since: float | None = None
@@ -246,8 +252,9 @@ class Driver(ABC):
     def set_state(self, state: State, message: str = "", **changes: object) -> None:
         """Update the condition, and notify the reconciler if anything changed."""
         updated = self._condition.with_(
-            state=state, message=message, move_blocker="", probing=False, running_jobs=(), jobs_endless=False
-        )
+            state=state, message=message, move_blocker="", probing=False, running_jobs=(), jobs_endless=False,
+            refused=False,
+        )  # fmt: skip
         if state is not self._condition.state:
             updated = updated.with_(progress=0)
         updated = updated.with_(**changes)

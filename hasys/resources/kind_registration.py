@@ -60,7 +60,7 @@ class StartGate(Protocol):
         """Report the problem of a script that runs after the driver's start, and "" when it has ended."""
 
     async def admit(self, driver: Driver) -> None:
-        """Return once the driver may start its service. Raises ``PermanentError``."""
+        """Return once the driver may start its service. Raises ``StartRefused``."""
 
     async def finish(self, driver: Driver, *, has_failed: bool) -> str | None:
         """Run the package scripts that waited for this start. Return their problem or "", or None if none has run."""

@@ -1306,6 +1306,26 @@ class ReportRequest(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class EndedRefusalsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NODE_FIELD_NUMBER: _builtins.int
     STATUSES_FIELD_NUMBER: _builtins.int
     EVENTS_FIELD_NUMBER: _builtins.int
@@ -1320,6 +1340,7 @@ class ReportRequest(_message.Message):
     DRILLS_FIELD_NUMBER: _builtins.int
     BACKUPS_FIELD_NUMBER: _builtins.int
     RESTORES_FIELD_NUMBER: _builtins.int
+    ENDED_REFUSALS_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     session: _builtins.str
     """Identifies the reporter's process, because another process may use another clock."""
@@ -1361,6 +1382,10 @@ class ReportRequest(_message.Message):
     def restores(self) -> _containers.MessageMap[_builtins.str, _objects_pb2.RestoreStatus]:
         """By the name of the group."""
 
+    @_builtins.property
+    def ended_refusals(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """For each group, the epoch of a refused start whose cause has ended."""
+
     def __init__(
         self,
         *,
@@ -1378,10 +1403,11 @@ class ReportRequest(_message.Message):
         drills: _abc.Iterable[_objects_pb2.DrillReport] | None = ...,
         backups: _abc.Mapping[_builtins.str, _objects_pb2.GroupBackupStatus] | None = ...,
         restores: _abc.Mapping[_builtins.str, _objects_pb2.RestoreStatus] | None = ...,
+        ended_refusals: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "patience", b"patience", "sent", b"sent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "certificate_ends", b"certificate_ends", "copies", b"copies", "drills", b"drills", "events", b"events", "figures", b"figures", "monitors", b"monitors", "node", b"node", "patience", b"patience", "restores", b"restores", "runs", b"runs", "sent", b"sent", "session", b"session", "statuses", b"statuses"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "certificate_ends", b"certificate_ends", "copies", b"copies", "drills", b"drills", "ended_refusals", b"ended_refusals", "events", b"events", "figures", b"figures", "monitors", b"monitors", "node", b"node", "patience", b"patience", "restores", b"restores", "runs", b"runs", "sent", b"sent", "session", b"session", "statuses", b"statuses"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2014,10 +2014,13 @@ class StartFailure(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     TIME_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
+    REFUSED_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     message: _builtins.str
     count: _builtins.int
+    refused: _builtins.bool
+    """The node refused the start. It reports when the cause has ended."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -2029,11 +2032,12 @@ class StartFailure(_message.Message):
         message: _builtins.str = ...,
         time: _timestamp_pb2.Timestamp | None = ...,
         count: _builtins.int = ...,
+        refused: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "count", b"count", "epoch", b"epoch", "message", b"message", "time", b"time"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "count", b"count", "epoch", b"epoch", "message", b"message", "refused", b"refused", "time", b"time"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2214,6 +2218,7 @@ class ResourceStatus(_message.Message):
     RUNNING_JOBS_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
     JOBS_ENDLESS_FIELD_NUMBER: _builtins.int
+    REFUSED_FIELD_NUMBER: _builtins.int
     PROMOTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
@@ -2242,6 +2247,8 @@ class ResourceStatus(_message.Message):
     """For a long start or stop: a counter that rises while it makes progress. Absent otherwise. From cluster level 32."""
     jobs_endless: _builtins.bool
     """For ScheduledJobs: none of the running jobs is expected to end. Absent otherwise."""
+    refused: _builtins.bool
+    """In state Failed: nothing was started, because the node's software does not suit the data. Absent otherwise."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -2285,12 +2292,13 @@ class ResourceStatus(_message.Message):
         running_jobs: _abc.Iterable[_builtins.str] | None = ...,
         progress: _builtins.int | None = ...,
         jobs_endless: _builtins.bool | None = ...,
+        refused: _builtins.bool | None = ...,
         promotion: Global___Promotion | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "jobs_endless", b"jobs_endless", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "jobs_endless", b"jobs_endless", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "jobs_endless", b"jobs_endless", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "jobs_endless", b"jobs_endless", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__jobs_endless: _TypeAlias = _typing.Literal["jobs_endless"]  # noqa: Y015
     _WhichOneofArgType__jobs_endless: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless"]  # noqa: Y015
@@ -2298,12 +2306,16 @@ class ResourceStatus(_message.Message):
     _WhichOneofArgType__probing: _TypeAlias = _typing.Literal["_probing", b"_probing"]  # noqa: Y015
     _WhichOneofReturnType__progress: _TypeAlias = _typing.Literal["progress"]  # noqa: Y015
     _WhichOneofArgType__progress: _TypeAlias = _typing.Literal["_progress", b"_progress"]  # noqa: Y015
+    _WhichOneofReturnType__refused: _TypeAlias = _typing.Literal["refused"]  # noqa: Y015
+    _WhichOneofArgType__refused: _TypeAlias = _typing.Literal["_refused", b"_refused"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__jobs_endless) -> _WhichOneofReturnType__jobs_endless | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__probing) -> _WhichOneofReturnType__probing | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__progress) -> _WhichOneofReturnType__progress | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__refused) -> _WhichOneofReturnType__refused | None: ...
 
 Global___ResourceStatus: _TypeAlias = ResourceStatus  # noqa: Y015
 

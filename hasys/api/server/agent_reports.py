@@ -132,6 +132,8 @@ def plan_report_mutations(
         mutations += _backup_mutations(request.node, group, backup, machine)
     for group, restore in request.restores.items():
         mutations += _restore_mutations(request.node, group, restore, machine)
+    for group, epoch in request.ended_refusals.items():
+        mutations += _ended_refusal_mutations(request.node, group, epoch, machine)
     node = machine.get(Ref("Node", "", request.node))
     if request.HasField("certificate_ends") and node is not None:
         new = copy_object(node)
@@ -409,6 +411,19 @@ def _restore_mutations(
         new.group.status.restore.CopyFrom(status)
         new.group.status.restore.node = node
         _sanitize_reported_messages(new.group.status.restore, new)
+        yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
+
+
+def _ended_refusal_mutations(
+    node: str, group: str, epoch: int, machine: ClusterStateMachine
+) -> Iterator[store_pb2.Mutation]:
+    """Yield the mutation that forgets the node's refusal at this epoch. Placement then counts the node as untried."""
+    old = machine.get(Ref("Group", "", group))
+    if old is None or old.group.status.assignment.node == node:
+        return
+    if (failure := old.group.status.failures.get(node)) and failure.refused and failure.epoch == epoch:
+        new = copy_object(old)
+        del new.group.status.failures[node]
         yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
 
 

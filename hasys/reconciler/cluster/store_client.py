@@ -195,6 +195,12 @@ class StoreClient:
         path, request = "/hasys.v1.Resources/Report", api_pb2.ReportRequest(node=self._node, restores={group: status})
         await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
 
+    async def report_ended_refusal(self, group: str, epoch: int) -> None:
+        """Report that the cause of a refused start has ended. An older leader ignores it. Raises ``HasysError``."""
+        path = "/hasys.v1.Resources/Report"
+        request = api_pb2.ReportRequest(node=self._node, ended_refusals={group: epoch})
+        await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
+
     async def save_file(self, request: api_pb2.SaveFileRequest) -> None:
         """Save a file in the store. See :meth:`Client.save_file`."""
         await self._client.save_file(request)

@@ -224,6 +224,7 @@ class GroupReporter:
             probing=condition.probing or None,
             running_jobs=condition.running_jobs,
             jobs_endless=condition.jobs_endless or None,
+            refused=condition.refused or None,
             progress=progress or None,
             degraded=degraded and self._context.cache.level >= cluster_level.DEGRADED_RESOURCES,
             boot=boot_hash(self._context.guard.boot_id) if self._context.cache.level >= cluster_level.FARMS else 0,

@@ -12,7 +12,7 @@ from hasys.api.schema.kinds import Resource
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.placement.start_order import StepState
-from hasys.resources.driver import Driver, ResourceCondition, State
+from hasys.resources.driver import Driver, ResourceCondition, StartRefused, State
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -187,7 +187,7 @@ class ResourceRunner:
             try:
                 await driver.run()
             except HasysError as e:
-                driver.set_state(State.FAILED, str(e))
+                driver.set_state(State.FAILED, str(e), refused=isinstance(e, StartRefused))
             except Exception as e:
                 log.exception("%s: driver failed", self.resource.metadata.name)
                 driver.set_state(

@@ -30,12 +30,13 @@ from hasys.reconciler.upgrades.poll import ProgramPoll, call
 from hasys.reconciler.upgrades.programs import ProgramTracker
 from hasys.reconciler.upgrades.requests import Outcome, Refusal, Request
 from hasys.resources.adoption_records import RuntimeRecords
-from hasys.resources.driver import Driver, PermanentError, State
+from hasys.resources.driver import Driver, StartRefused, State
 from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices
 from hasys.resources.systemd_unit.upgrades import notes
 from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope
 from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
+from hasys.resources.systemd_unit.upgrades.versions import DataVersion
 from hasys.util import dataclass_json
 from hasys.util.files import read_or_empty
 from hasys.util.package_holds import PackageHolds, find_frontend, find_rpm
@@ -70,6 +71,8 @@ class _Obstacle:
     """Whether an installation was possible then. Once one becomes possible, the start is repeated."""
     valid_until: float = 0.0
     """Until then it answers for the other units, so that they run no job."""
+    packages: Mapping[str, DataVersion] = field(default_factory=dict)
+    """The record of the packages that are too old, if it could be read."""
 
 
 @dataclass(slots=True)
@@ -83,6 +86,10 @@ class _Start:
     lock: anyio.Lock = field(default_factory=anyio.Lock)
     """Held during a job. The poll has its own lock, because it must go on during a long migration."""
     obstacle: _Obstacle | None = None
+    last_obstacle: _Obstacle | None = None
+    """It stays when another unit is admitted, and when the group has left."""
+    futile_permission: bytes = b""
+    """An operator's permission that has not prevented that refusal."""
     has_begun: bool = False
     is_pending: bool = False
     """Whether scripts must run once the units are launched."""
@@ -202,13 +209,18 @@ class PackageGate:
     async def admit(self, driver: Driver) -> None:
         group = driver.context.instance.group
         start = self._get_start(group, driver.context.instance.epoch)
-        start.obstacle = await self._find_obstacle(driver, scope, start) if (scope := self.find_scope(group)) else None
+        scope, permitted = self.find_scope(group), self._read_permission(group)  # The job removes that file.
+        start.obstacle = await self._find_obstacle(driver, scope, start, permitted) if scope else None
         if start.obstacle:
-            raise PermanentError(start.obstacle.message)
+            start.last_obstacle = start.obstacle
+            start.futile_permission = permitted if permitted == self._read_permission(group) else b""
+            raise StartRefused(start.obstacle.message)
 
-    async def _find_obstacle(self, driver: Driver, scope: Scope, start: _Start) -> _Obstacle | None:
+    def _read_permission(self, group: str) -> bytes:
+        return read_or_empty(requests.permission_file(self._config, group))
+
+    async def _find_obstacle(self, driver: Driver, scope: Scope, start: _Start, permitted: bytes) -> _Obstacle | None:
         start.is_waiting = False  # The scripts may need this unit too.
-        permitted = read_or_empty(requests.permission_file(self._config, scope.name))  # The job removes that file.
         unit, resources = driver.context.instance.name, self._cache.resources(scope.name)
         poll, recorded, gap = start.poll, start.poll.recorded, await self.measure(scope)
         # If the data waits for this unit, check_running() and the poll follow up.
@@ -272,7 +284,9 @@ class PackageGate:
                     # Only a package that is too old keeps the service down. A record that cannot be written does not.
                     if problem and gap.too_old:
                         valid_until = anyio.current_time() + REFUSAL_SECONDS
-                        start.obstacle = _Obstacle(problem, None, self._can_install(scope.name, None), valid_until)
+                        data = {name: gap.data[name] for name in gap.too_old}
+                        could_install = self._can_install(scope.name, None)
+                        start.obstacle = _Obstacle(problem, None, could_install, valid_until, data)
                         return start.obstacle
                     if problem:
                         self.report("PackageUpdateFailed", scope.name, problem)
@@ -379,6 +393,30 @@ class PackageGate:
         async with start.poll.lock:  # The record may be out of reach by now.
             left = await call(scope, partial(start.poll.tracker.compare_again, refused=obstacle.programs))
         return left is not None and not left.needed
+
+    async def has_refusal_ended(self, group: str, *, is_down: bool) -> bool:
+        """Return whether this node is worth another start of a group that it has refused, and that has left since.
+
+        True may move the group, so after the next refusal it must take another change. If the group ``is_down``, an
+        operator's permission counts too, and so does a restart of the agent, which may have missed the repair.
+        """
+        start, scope = self._starts.get(group), self.find_scope(group)
+        if start is None or scope is None or (obstacle := start.last_obstacle) is None:
+            return is_down
+        if self._read_permission(group) not in (b"", start.futile_permission) and is_down:
+            return True
+        if obstacle.programs is not None:
+            has_ended = await self._is_repaired(scope, start, obstacle)
+        elif not obstacle.packages:
+            has_ended = not _find_too_old(scope.group, scope.node).needed
+        elif self._holds.age() is not None:
+            has_ended = False
+        else:
+            gap = await call(scope, lambda _: Tracker(self._config.data_dir, scope).measure_against(obstacle.packages))
+            has_ended = gap is not None and not gap.too_old
+        if has_ended:
+            requests.refusal_file(self._config, group).unlink(missing_ok=True)
+        return has_ended
 
     # ------------------------------------------------------------------------------------------------ after a start
 

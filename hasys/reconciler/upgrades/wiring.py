@@ -5,6 +5,7 @@ from __future__ import annotations
 from hasys.reconciler.components import Components
 from hasys.reconciler.upgrades.follower import PackageFollower
 from hasys.reconciler.upgrades.gate import PackageGate
+from hasys.reconciler.upgrades.repairs import RepairReporter
 from hasys.resources.kind_registration import START_GATE
 from hasys.util import systemd
 
@@ -16,3 +17,4 @@ def start_package_services(agent: Components) -> None:
         agent.services[START_GATE] = gate
         agent.start(gate)
         agent.start(PackageFollower(agent.config, agent.cache, gate))
+        agent.start(RepairReporter(agent.node, agent.cache, gate, agent.store.report_ended_refusal))

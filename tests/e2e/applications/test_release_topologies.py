@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -109,6 +111,13 @@ def _start_on_shared_disk(office: Office, disk: str) -> None:
     _wait_recorded(office, "n1", "board.service")
 
 
+def _find_long_backoff(office: Office) -> dict[str, Any]:
+    """Return the status of the group if its next retry is 40 seconds after its last failure."""
+    status: dict[str, Any] = json.loads(office["n2"].run("hasys get groups -o json").output)["items"][0]["status"]
+    failure = status.get("failures", {}).get(status["assignment"]["node"], {})
+    return status if status["phase"] == "Failed" and failure.get("count", 0) >= 4 else {}
+
+
 def test_shared_disk_goes_to_the_node_that_has_the_release(disk: str, office: Office) -> None:
     _start_on_shared_disk(office, disk)
 
@@ -128,9 +137,16 @@ def test_shared_disk_goes_to_the_node_that_has_the_release(disk: str, office: Of
     assert has_message(wait_refused(office, "n2"), "headline.fix_first", names="app")
     office["n1"].power_on()
     office.wait_success("n2", "hasys events --reason GroupFailed | grep 'board failed on n1'")
-    install_board(office, "n2", 2)
-    office.sh("n2", "hasys recover --yes")
+
+    # The group waits on one node, and the administrator repairs the other.
+    waiting = until(lambda: _find_long_backoff(office), 2 * WAIT_SECONDS, "a long backoff", every=1)
+    repaired = "n1" if waiting["assignment"]["node"] == "n2" else "n2"
+    retries = office["n2"].run("hasys events --reason Retrying").output
+    install_board(office, repaired, 2)
     wait_served(office, 2)
+    office[repaired].run("systemctl is-active board")
+    assert office["n2"].run("hasys events --reason Retrying").output.count("\n") == retries.count("\n")
+    print(office["n2"].run("hasys events").output)
 
 
 def test_upgrade_on_a_full_disk_is_reported_and_recorded_later(disk: str, office: Office) -> None:

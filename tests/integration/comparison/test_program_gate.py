@@ -704,3 +704,23 @@ async def test_newer_code_is_not_installed_under_a_unit_that_a_former_agent_star
     outdated.launch("proxy")
     await outdated.gate.admit(driver)
     assert supplier.calls == []
+
+
+@pytest.mark.parametrize("repair", ["install", "override"])
+async def test_refusal_ends_after_the_group_has_left(pair: tuple[Server, Server], repair: str) -> None:
+    n1, n2 = pair
+    async with n1.running():
+        await n1.upgrade("1.1")
+    assert not await n2.may_start()
+    n1.assign()
+    n2.update()
+    n2.data.is_readable = False
+    assert not await n2.gate.has_refusal_ended("app", is_down=True)
+    if repair == "install":
+        n2.install("1.1")
+    else:
+        n2.override()
+    assert await n2.gate.has_refusal_ended("app", is_down=True)
+    assert not requests.refusal_file(n2.config, "app").exists()
+    n2.data.is_readable = True
+    assert await n2.may_start()

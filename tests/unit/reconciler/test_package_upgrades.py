@@ -19,14 +19,16 @@ from hasys.api.schema import kinds
 from hasys.api.schema.differences import evaluate, fact_fingerprint, summarize
 from hasys.api.server import difference_updates
 from hasys.model.difference_rules import MINIMUM
+from hasys.model.errors import Unavailable
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.upgrades import requests
 from hasys.reconciler.upgrades.follower import CHECK_SECONDS, RETRY_SECONDS, VERSION_CHECK_SECONDS, PackageFollower
-from hasys.reconciler.upgrades.gate import PackageGate
+from hasys.reconciler.upgrades.gate import REPAIR_POLL_SECONDS, PackageGate
+from hasys.reconciler.upgrades.repairs import RepairReporter
 from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT, Outcome, Request, Restriction
 from hasys.resources.adoption_records import RuntimeRecords
-from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
+from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance, StartRefused
 from hasys.resources.kind_registration import PreprovisionedDriver
 from hasys.resources.systemd_unit.upgrades import notes, packages, record
 from hasys.resources.systemd_unit.upgrades.scope import Scope
@@ -625,3 +627,83 @@ async def test_leader_of_0_5_0_ignores_what_the_active_reports_about_the_data(tm
     attributes = (await Gate(tmp_path, "1.0-1", NEW.lower("1.0-1", "a")).describe_data("app"))["ledger"]
     assert sorted(attributes.values()) == ["1.0-1", "2.0-1"]
     assert attributes.keys() <= {"portable_names", "not_before", "not_after"}
+
+
+# ---------------------------------------------------------------------------------- after the group has left
+
+
+async def refuse(gate: Gate, monkeypatch: pytest.MonkeyPatch, phase: str = "Failed") -> None:
+    """Let n1 refuse the group at epoch 7. It then moves to n2, and takes the record along."""
+    monkeypatch.setattr(packages, "read_installed", lambda _: {"ledger": Installed(gate.installed, gate.installed)})
+    gate.problem, gate.readable_at = "too old", -math.inf
+    with pytest.raises(StartRefused):
+        await gate.admit(unit("web"))
+    gate.readable_at = math.inf
+    leave(gate, phase)
+
+
+def leave(gate: Gate, phase: str, *, refused: bool = True) -> None:
+    gate.group.status.assignment.node, gate.group.status.phase = "n2", phase
+    gate.group.status.failures["n1"].CopyFrom(pb.StartFailure(epoch=7, refused=refused))
+    gate.update()
+
+
+async def list_repairs(gate: Gate, polls: int = 1) -> list[tuple[object, ...]]:
+    """Return the reports of some polls, none of which reaches a leader."""
+    report = AsyncMock(side_effect=Unavailable())
+    with anyio.move_on_after((polls + 0.5) * REPAIR_POLL_SECONDS):
+        await RepairReporter("n1", gate.cache, gate, report).run()
+    return [call.args for call in report.await_args_list]
+
+
+def permit(gate: Gate) -> None:
+    (file := requests.permission_file(gate.config, "app")).parent.mkdir(exist_ok=True)
+    file.write_text("permitted")
+
+
+@pytest.mark.parametrize("phase", ["Failed", "Running"])
+async def test_installation_is_reported_after_the_group_has_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, phase: str
+) -> None:
+    await refuse(gate := Gate(tmp_path, "1.0-1", NEW), monkeypatch, phase)
+    gate.installed = "1.5-1"
+    assert await list_repairs(gate, 300) == []
+    gate.installed = "2.0-1"
+    assert await list_repairs(gate, 2) == [("app", 7)] * 2
+    gate.group.status.ClearField("failures")
+    gate.update()
+    assert (await list_repairs(gate), gate.actions, gate.events) == ([], [ADMIT], [])
+
+
+async def test_permission_brings_the_group_back_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    await refuse(gate := Gate(tmp_path, "1.0-1", NEW), monkeypatch, "Running")
+    permit(gate)
+    assert await list_repairs(gate) == []
+    leave(gate, "Failed")
+    assert await list_repairs(gate) == [("app", 7)]
+    await refuse(gate, monkeypatch)  # The job fails before it reads the permission.
+    assert await list_repairs(gate, 300) == []
+
+
+async def test_new_agent_asks_for_one_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    for phase, refused in (("Running", True), ("Stopping", True), ("Failed", False)):
+        leave(gate, phase, refused=refused)
+        assert await list_repairs(gate) == []
+    leave(gate, "Failed")
+    assert await list_repairs(gate) == [("app", 7)]
+    await refuse(gate, monkeypatch)
+    assert await list_repairs(gate, 300) == []
+
+
+async def test_refusal_without_a_record_lasts_as_long_as_the_difference(tmp_path: Path) -> None:
+    gate = Gate(tmp_path, "1.0-1", NEW)
+    gate.readable_at = math.inf
+    gate.differ({"version": "1.0-1"}, {"version": "2.0-1", MINIMUM: "2.0-1"})
+    with pytest.raises(StartRefused):
+        await gate.admit(unit("web"))
+    leave(gate, "Failed")
+    assert await list_repairs(gate, 300) == []
+    gate.group.status.ClearField("comparison")
+    gate.update()
+    assert await list_repairs(gate) == [("app", 7)]

@@ -16,6 +16,7 @@ from hasys.resources.driver import (
     FenceTarget,
     PermanentError,
     ResourceInstance,
+    StartRefused,
     State,
     TemporaryError,
 )
@@ -168,3 +169,14 @@ async def test_driver_that_has_given_up_reports_its_repair(order: str, calls: li
             runner.stop(force=False)
         await anyio.sleep(30)
         assert (driver.calls, runner.is_repaired) == (calls, order != "stop")
+
+
+@pytest.mark.parametrize("error", [StartRefused("too old"), PermanentError("no such user")])
+async def test_condition_tells_a_refusal_from_a_failed_start(error: PermanentError) -> None:
+    async with resource_runner(driver := ScriptedDriver(run_error=error)) as runner:
+        runner.start()
+        await anyio.wait_all_tasks_blocked()
+        assert (driver.condition.state, driver.condition.refused) == (State.FAILED, isinstance(error, StartRefused))
+        runner.stop(force=False)
+        await anyio.wait_all_tasks_blocked()
+        assert not driver.condition.refused

@@ -93,12 +93,19 @@ class Tracker:
         for name, package in installed.items():
             if data[name].awaits(package.version):
                 data[name] = data[name].pass_over(package, packages.digest_scripts(name, package))
-        accepted = [
+        return Gap(installed, data, self._list_accepted(installed, data), stored.programs)
+
+    def measure_against(self, data: Mapping[str, DataVersion]) -> Gap:
+        """Compare the packages with what an earlier measurement has read, because the record may be out of reach."""
+        installed = packages.read_installed(data)
+        return Gap(installed, data, self._list_accepted(installed, data))
+
+    def _list_accepted(self, installed: Mapping[str, Installed], data: Mapping[str, DataVersion]) -> list[str]:
+        return [
             name
             for name, needed in Gap(installed, data).too_old.items()
             if accepts_versions(self.scope.group, self.scope.node, name, installed[name].version, needed)
         ]
-        return Gap(installed, data, accepted, stored.programs)
 
     def measure_on_standby(self) -> Gap:
         """A Standby whose directories are hidden cannot read the record, so only the comparison confirms its notes."""
