@@ -33,8 +33,13 @@ def record_check(monitor: pb.Monitor, node: str, result: mpb.MonitorResult) -> N
 
 def record_failed_resource(monitor: pb.Monitor, name: str, status: pb.ResourceStatus) -> None:
     """Record that a resource has failed on a new Active, where the monitor may therefore never run."""
-    if monitor.status.proof.serving_node not in ("", status.node):
-        _record_failed_check(monitor, status.node, ProofMethod.MOVE, concat(name, ": ", get_prose(status, "message")))
+    if monitor.status.proof.serving_node in ("", status.node):
+        return
+    cause = concat(name, ": ", get_prose(status, "message"))
+    if status.refused:  # Nothing was tested. The comparison reports the older software for as long as it is there.
+        _record(monitor, status.node, ProofMethod.MOVE, ProofOutcome.INCONCLUSIVE, cause)
+    else:
+        _record_failed_check(monitor, status.node, ProofMethod.MOVE, cause)
 
 
 def record_drill(monitor: pb.Monitor, report: pb.DrillReport) -> None:

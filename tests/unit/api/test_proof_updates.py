@@ -34,6 +34,8 @@ def play(history: str) -> pb.Monitor:
             record_drill(monitor, pb.DrillReport(node=node, trouble=trouble, steps=steps))
         elif event == "NoStart":
             record_failed_resource(monitor, "php", pb.ResourceStatus(node=node, message="exit"))
+        elif event == "Refused":
+            record_failed_resource(monitor, "php", pb.ResourceStatus(node=node, message="too old", refused=True))
         elif event == "replaced":
             proofs.forget_node(monitor.status.proof, node)
         else:
@@ -59,6 +61,10 @@ def play(history: str) -> pb.Monitor:
         ("n1:Ok n2:fails n2:Waiting n2:Ok", "n2:Move:Passed"),
         ("n1:Ok n2:Failed n1:Ok", "n1:Move:Passed n2:Move:Failed"),
         ("n1:Ok n2:NoStart n1:Ok", "n2:Move:Failed"),
+        ("n1:Ok n2:Refused n1:Ok", "n2:Move:Inconclusive"),
+        ("n1:Ok n2:passes n2:Refused n1:Ok", "n2:Drill:Passed"),
+        ("n1:Ok n2:NoStart n2:Refused", "n2:Move:Failed"),
+        ("n1:Ok n2:Refused n2:Ok", "n2:Move:Passed"),
         ("n1:Ok n2:Failed n2:Ok", "n2:Move:Passed"),
         ("n1:Ok n2:Ok n2:Failed", "n2:Move:Passed"),
         ("n1:Ok n1:Failed n2:Failed", "n2:Move:Inconclusive"),
