@@ -34,7 +34,7 @@ from hasys.resources.driver import Driver, StartRefused, State
 from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices
 from hasys.resources.systemd_unit.upgrades import notes
 from hasys.resources.systemd_unit.upgrades.record import DataRelease
-from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope
+from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope, has_failed_elsewhere
 from hasys.resources.systemd_unit.upgrades.tracker import Gap, Tracker
 from hasys.resources.systemd_unit.upgrades.versions import DataVersion
 from hasys.util import dataclass_json
@@ -298,7 +298,7 @@ class PackageGate:
     async def _request_admission(self, driver: Driver, scope: Scope, gap: Gap) -> str:
         """Return the problem of the job, which looks for an operator's permission itself."""
         # If the new version has failed elsewhere, this node has the only one that is known to work.
-        may_install = not scope.group.status.failures.keys() - {self._config.name}
+        may_install = not has_failed_elsewhere(scope.group, self._config.name)
         if gap.too_old and not requests.permission_file(self._config, scope.name).exists():
             await self._wait_for_package_manager(driver, LOCK_WAIT_SECONDS)
         message = msg("upgrades.admitting", "bringing the packages and the data to the same version")

@@ -21,7 +21,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.reconciler.upgrades import installer, requests
 from hasys.reconciler.upgrades.requests import Outcome, Request
 from hasys.resources.kind_registration import RELEASE_SUPPLIER
-from hasys.resources.systemd_unit.upgrades.scope import find_scope
+from hasys.resources.systemd_unit.upgrades.scope import find_scope, has_failed_elsewhere
 from hasys.util.offers import LIFETIME_SECONDS
 from hasys.v1 import objects_pb2 as pb
 
@@ -73,7 +73,7 @@ class ReleaseSupplier:
         if not needed and (group in self._unneeded or copy.lag.exceptions != copies.digest_exceptions(stored)):
             return False  # The Active has taken its change back, or an operator may have decided to keep these files.
         # If the new release has failed elsewhere, this node may have the only one that works.
-        return copy.has_run or not stored.status.failures.keys() - {self._node}
+        return copy.has_run or not has_failed_elsewhere(stored, self._node)
 
     def is_unfinished(self, group: str) -> bool:
         return group in self._unobserved or ((copy := self._copies.get(group)) is not None and copy.is_unfinished)

@@ -64,3 +64,8 @@ def list_scopes(node: str, objects: Sequence[pb.Object]) -> list[Scope]:
         resources.setdefault(resource.metadata.group, []).append(resource)
     groups = (obj.group for obj in objects if obj.HasField("group"))
     return [scope for group in groups if (scope := find_scope(node, group, resources.get(group.metadata.name, ())))]
+
+
+def has_failed_elsewhere(group: pb.Group, node: str) -> bool:
+    """Return whether the group's software may be at fault. A node that has refused the start has run none of it."""
+    return any(name != node and not failure.refused for name, failure in group.status.failures.items())

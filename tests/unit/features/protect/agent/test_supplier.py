@@ -168,6 +168,9 @@ async def test_untried_release_is_not_installed_after_a_failure(has_run: bool, m
         node.group.status.failures["n1"].SetInParent()
         node.update()
         assert node.has("app", NEEDED) == has_run
+        node.group.status.failures["n1"].refused = True
+        node.update()
+        assert node.has("app", NEEDED)
 
 
 async def test_only_a_lasting_failure_to_copy_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
