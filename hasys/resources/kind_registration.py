@@ -93,6 +93,8 @@ class ReleaseSupplier(Protocol):
 
 START_GATE: ServiceKey[StartGate] = ServiceKey()
 RELEASE_SUPPLIER: ServiceKey[ReleaseSupplier] = ServiceKey()
+COMPARE_SOON: ServiceKey[Callable[[], None]] = ServiceKey()
+"""Has this node's software examined for the comparison of nodes now, without waiting for the result."""
 
 
 class DataComment(Protocol):

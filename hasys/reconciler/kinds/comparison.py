@@ -12,7 +12,7 @@ from hasys.reconciler.components import Components
 from hasys.reconciler.monitoring.fact_reporter import FactReporter
 from hasys.reconciler.monitoring.incomplete_checks import get_incomplete_checks
 from hasys.resources.application.cgroup import GROUPS_DIR
-from hasys.resources.kind_registration import START_GATE
+from hasys.resources.kind_registration import COMPARE_SOON, START_GATE
 from hasys.util.worker import Worker
 
 
@@ -24,6 +24,7 @@ async def wire(agent: Components) -> None:
     reporter.describe_data = partial(_describe_data, agent)
     reporter.note_programs = partial(_note_programs, agent)
     agent.step_handlers.update([group_steps.report_facts.handled_by(reporter.report_now)])
+    agent.services[COMPARE_SOON] = lambda: reporter.demand(rereads=True)
     agent.start(reporter)
 
 

@@ -121,10 +121,14 @@ class FactReporter:
     async def report_now(self, rereads: bool) -> bool:
         """Carry out the step ``report_facts``. :meth:`run` does the work, so a timeout does not interrupt it."""
         demand = self._demand
-        demand.rereads |= rereads
-        demand.is_made.set()
+        self.demand(rereads=rereads)
         await demand.is_answered.wait()
         return demand.is_complete
+
+    def demand(self, *, rereads: bool) -> None:
+        """Have the next report begin at once."""
+        self._demand.rereads |= rereads
+        self._demand.is_made.set()
 
     def _fail(self, cause: str) -> float:
         """Stop confirming the last facts, record the cause, and return the pause before the next attempt."""

@@ -31,7 +31,7 @@ from hasys.reconciler.upgrades.programs import ProgramTracker
 from hasys.reconciler.upgrades.requests import Outcome, Refusal, Request
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, StartRefused, State
-from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices
+from hasys.resources.kind_registration import COMPARE_SOON, RELEASE_SUPPLIER, NodeServices
 from hasys.resources.systemd_unit.upgrades import notes
 from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope, find_scope, has_failed_elsewhere
@@ -500,9 +500,15 @@ class PackageGate:
         if (old := self._starts.get(group)) is None or old.epoch != epoch:
             report_once = lru_cache(maxsize=None)(lambda reason, cause: self.report(reason, group, cause))
             tracker = ProgramTracker(self._config.data_dir, Machine(self._root), old.poll.tracker if old else None)
-            poll = ProgramPoll(tracker, epoch, self._records, self._found, partial(report_once, "PackageUpdateFailed"))
+            report_problem = partial(report_once, "PackageUpdateFailed")
+            poll = ProgramPoll(tracker, epoch, self._records, self._found, report_problem, self._announce_release)
             self._starts[group] = _Start(epoch, poll, report_once)
         return self._starts[group]
+
+    def _announce_release(self) -> None:
+        """A Standby is refused until it has a copy, and it fetches one only when the comparison shows the release."""
+        if compare := self._services.get(COMPARE_SOON):
+            compare()
 
     def _conclude(self, group: str, start: _Start, outcome: Outcome) -> str:
         start.is_pending = start.is_waiting = outcome.is_postponed

@@ -38,10 +38,12 @@ class ProgramPoll:
         records: RuntimeRecords,
         found: Mapping[str, Collection[str]],
         report_problem: Callable[[str], None],
+        on_release: Callable[[], None],
     ) -> None:
         """``found`` has the programs that the comparison finds in each group."""
         self.tracker, self.lock = tracker, anyio.Lock()
         self._epoch, self._records, self._found, self._report_problem = epoch, records, found, report_problem
+        self._on_release = on_release
         self.recorded: Mapping[str, DataRelease] | None = None
         """The programs in the record, or None until that has been read. Each observation replaces the mapping."""
         self._is_behind = False
@@ -81,8 +83,10 @@ class ProgramPoll:
         found = self._observed = self._found.get(scope.name)
         is_running, before = is_admitted or self.has_started(scope), self.recorded or {}
         observe = partial(self.tracker.observe, found=found, now=anyio.current_time(), is_running=is_running)
-        errors: list[Exception] = []
+        errors, installed = list[Exception](), self.tracker.installed
         result = await call(scope, observe, errors.append)
+        if any(self.tracker.installed[name] != version for name, version in installed.items()):
+            self._on_release()
         self._has_failed = result is None
         self._due = anyio.current_time() + (RETRY_SECONDS if not result and (found or before) else RECHECK_SECONDS)
         if result is None:

@@ -30,7 +30,7 @@ from hasys.reconciler.upgrades import programs, requests
 from hasys.reconciler.upgrades.gate import PackageGate
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
-from hasys.resources.kind_registration import RELEASE_SUPPLIER, NodeServices, PreprovisionedDriver
+from hasys.resources.kind_registration import COMPARE_SOON, RELEASE_SUPPLIER, NodeServices, PreprovisionedDriver
 from hasys.resources.systemd_unit.upgrades import notes, packages, record
 from hasys.resources.systemd_unit.upgrades.record import DataRelease
 from hasys.resources.systemd_unit.upgrades.scope import Scope
@@ -229,6 +229,16 @@ async def test_standby_refuses_until_it_has_the_upgrade(pair: tuple[Server, Serv
     n2.install(new)
     assert await n2.gate.wait_for_repair(n2.driver)
     assert await n2.may_start()
+
+
+async def test_new_release_is_compared_at_once(pair: tuple[Server, Server]) -> None:
+    compare = pair[0].services[COMPARE_SOON] = Mock()
+    async with pair[0].running():
+        await pair[0].poll()
+        compare.assert_not_called()
+        await pair[0].upgrade("2.0")
+        await pair[0].poll()
+    compare.assert_called_once()
 
 
 @pytest.mark.parametrize(("old", "new"), [("1.0", "2.0"), ("first", "second")])

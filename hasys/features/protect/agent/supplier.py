@@ -30,11 +30,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-CHECK_SECONDS = 2.0
-DELAYS = {OFFER: 2.0, FETCH: 6.0, INSTALL: 0.0, DISCARD: 120.0}
-"""How long an action must have been due. A group's status can be incomplete for a while after a failover."""
-RETRY_SECONDS, MAX_RETRY_SECONDS, QUIET_FAILURE_SECONDS = 3.0, 300.0, 300.0
-"""The Standby does not know when the offer is ready, so its first failures are expected."""
+MIN_CHECK_SECONDS, MAX_CHECK_SECONDS = 0.25, 10.0
+DISCARD_SECONDS = 120.0
+"""How long a copy must have been needless. A group's status can be incomplete for a while after a failover."""
+RETRY_SECONDS, MAX_RETRY_SECONDS, QUIET_FAILURE_SECONDS = 1.0, 300.0, 300.0
+"""An installer may still be at work on the Active, so the first failures are expected."""
 _JOB_MODULE = "hasys.features.protect.steps.preparation.release_job"
 _LIMITS = ("RuntimeMaxSec=3600", "MemoryMax=2G")
 _BACKGROUND = (*_LIMITS, "Nice=10", "IOSchedulingPriority=7")
@@ -65,6 +65,11 @@ class ReleaseSupplier:
         self._unneeded: set[str] = set()
         """The groups whose Active last had no newer software than this node."""
         self._tasks: dict[str, _Task] = {}
+        self._changed = anyio.Event()
+        agent.cache_listeners.append(self._wake)
+
+    def _wake(self) -> None:
+        self._changed.set()
 
     def has(self, group: str, needed: Mapping[str, str]) -> bool:
         copy, stored = self._copies.get(group), self._get_group(group)
@@ -102,23 +107,28 @@ class ReleaseSupplier:
     async def run(self) -> None:
         """Follow the groups until cancelled. Nothing here changes a program, so maintenance mode does not stop it."""
         while True:
-            now, former, self._tasks = anyio.current_time(), self._tasks, {}
+            now, former, self._tasks, self._changed = anyio.current_time(), self._tasks, {}, anyio.Event()
             for name in {*self._cache.groups, *self._copies, *former}:
                 task, (action, cause) = former.get(name), self._choose(name)
                 if task is None or not (task.is_running or (task.action, task.cause) == (action, cause)):
-                    task = _Task(action, cause, now, now + DELAYS[action]) if action else None
+                    task = _Task(action, cause, now, now + DISCARD_SECONDS * (action == DISCARD)) if action else None
                 if task is not None:
                     self._tasks[name] = task
                     if now >= task.due and not task.is_running:
                         task.is_running = True
                         self._agent.tasks.start_soon(self._carry_out, name, task)
-            await anyio.sleep(CHECK_SECONDS)
+            await anyio.sleep(MIN_CHECK_SECONDS)
+            waiting = (task.due for task in self._tasks.values() if not task.is_running)
+            with anyio.CancelScope(deadline=min((now + MAX_CHECK_SECONDS, *waiting))):
+                await self._changed.wait()
 
     def _choose(self, name: str) -> tuple[str, object]:
         """Return the action that a group needs, or "", and a value that changes when it must be repeated."""
         group, copy = self._get_group(name), self._copies.get(name)
         if self.is_unfinished(name):
             return INSTALL, None
+        if not (group.status.comparison.differences or name in self._copies or self._offers):
+            return "", None
         # A copy is needed exactly when the Active is lost, and a release that does not start must not spread.
         is_started = group.status.phase in ("Running", "Degraded")
         scope = find_scope(self._node, group, self._cache.resources(name).values()) if is_started else None
@@ -161,6 +171,8 @@ class ReleaseSupplier:
         except anyio.get_cancelled_exc_class():  # The job goes on.
             self._unobserved |= installs
             raise
+        finally:
+            self._wake()
         self._unobserved -= installs
         if outcome.changes:
             reason = "ReleaseCopied" if request.action == FETCH else "PackagesUpdated"

@@ -33,7 +33,7 @@ from hasys.features.protect.steps.preparation.survey import survey
 from hasys.features.protect.workflow.preparation import list_replicated_paths
 from hasys.features.protect.workflow.repair import add_differences
 from hasys.model.coded_messages import join_texts, msg
-from hasys.model.errors import Refused
+from hasys.model.errors import NotFound, Refused
 from hasys.model.preparation import Needs
 from hasys.model.protected_paths import is_within
 from hasys.reconciler.cluster import persistent_object_cache
@@ -44,13 +44,13 @@ from hasys.resources.systemd_unit.upgrades.scope import list_scopes
 from hasys.util import commands, grpc_event_loop, systemd
 from hasys.util.files import ensure_private_directory, lock_directory, sync_directory
 from hasys.util.offers import DESCRIPTION, Offer
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-QUIET_SECONDS = 10.0
-"""How long the code must have stayed as it is. No installer says when it has finished."""
-SAME_UPGRADE_SECONDS = 3600.0
-"""A dependency that was installed this shortly before a package may have come with it."""
+QUIET_SECONDS, STARTED_QUIET_SECONDS = 10.0, 1.0
+"""How long the code must have stayed as it is. No installer says when it has finished, but a restart suggests it."""
+OFFER_WAIT_SECONDS, OFFER_POLL_SECONDS = 20.0, 0.25
 _STARTED = "ActiveEnterTimestampMonotonic"
 _FILES, _INCOMING = "files", "incoming"
 
@@ -60,10 +60,13 @@ class ReleaseJob:
 
     def __init__(self, config: NodeConfig, request: Request) -> None:
         self._config, self._request, self._name = config, request, request.group
-        self._objects = persistent_object_cache.read_objects(config)
-        self._group = next((obj.group for obj in self._objects if obj.group.metadata.name == self._name), pb.Group())
+        self._read_objects()
         self._directory = installer.copy_directory(config, self._name)
         self.outcome = Outcome()
+
+    def _read_objects(self) -> None:
+        self._objects = persistent_object_cache.read_objects(self._config)
+        self._group = next((obj.group for obj in self._objects if obj.group.metadata.name == self._name), pb.Group())
 
     def run(self) -> None:
         actions = {
@@ -147,7 +150,7 @@ class ReleaseJob:
 
     async def _fetch(self) -> None:
         """The former copy stays until the new one is complete, and a takeover does not wait for this."""
-        if (lag := copies.find_lag(self._group, self._config.name)) is None:
+        if (lag := await self._wait_for_offer()) is None:
             return
         incoming = self._directory.with_name(_INCOMING)
         for directory in (incoming.parent.parent, incoming.parent):
@@ -166,6 +169,17 @@ class ReleaseJob:
             finally:
                 shutil.rmtree(incoming, ignore_errors=True)
         self.outcome = Outcome((list_names(names, texts.MAX_LISTED),) if names else ())
+
+    async def _wait_for_offer(self) -> Lag | None:
+        """The Active's job has started at the same time as this one, and the comparison may change once more."""
+        async for _ in Attempts(OFFER_WAIT_SECONDS, OFFER_POLL_SECONDS):
+            self._read_objects()
+            if lag := copies.find_lag(self._group, self._config.name):
+                with suppress(NotFound):
+                    async with open_channel(self._config, self._group.status.assignment.node, lag.offer) as channel:
+                        await channel.read([(DESCRIPTION, 0, 1)])
+                        break
+        return lag
 
     async def _download(self, lag: Lag, directory: Path) -> list[str]:
         """Return what the copy has that is newer than this node's software. A digest does not show that."""

@@ -14,7 +14,7 @@ import pytest
 from hasys.api.schema import kinds
 from hasys.api.server import difference_updates
 from hasys.features.protect.agent.copies import DISCARD, FETCH, INSTALL, OFFER, Index, find_lag, list_lags
-from hasys.features.protect.agent.supplier import DELAYS, QUIET_FAILURE_SECONDS, ReleaseSupplier
+from hasys.features.protect.agent.supplier import DISCARD_SECONDS, QUIET_FAILURE_SECONDS, ReleaseSupplier
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.upgrades import requests
@@ -44,7 +44,9 @@ class Node(ReleaseSupplier):
         self.group.status.assignment.node, self.group.status.phase = "n1", "Running"
         reporter = SimpleNamespace(record_event=lambda reason, *_: self.events.append(reason))
         config = SimpleNamespace(data_dir=Path("/data"))
-        super().__init__(SimpleNamespace(cache=self.cache, node=name, reporter=reporter, tasks=tasks, config=config))
+        agent = SimpleNamespace(cache=self.cache, node=name, reporter=reporter, tasks=tasks, config=config)
+        self.listeners = agent.cache_listeners = []
+        super().__init__(agent)
         self.compare("2.0", "1.0")
 
     def compare(self, active: str, standby: str) -> None:
@@ -58,6 +60,8 @@ class Node(ReleaseSupplier):
         unit = pb.SystemdUnit(metadata=pb.Metadata(name="shop", group="app"))
         directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data", group="app"))
         self.cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in (self.group, unit, directory)], synced=True))
+        for listener in self.listeners:
+            listener()
 
     async def _load(self) -> None:
         self._copies, self._offers = dict(self.disk), set(self.offers)
@@ -150,13 +154,13 @@ async def test_standby_keeps_its_copy_until_the_group_runs_without_needing_it(mo
         assert (node.actions, node.events) == ([FETCH], ["ReleaseCopied"])
         node.group.status.assignment.node, node.group.status.phase = "n2", "Starting"
         node.update()
-        await anyio.sleep(3 * DELAYS[DISCARD])
+        await anyio.sleep(3 * DISCARD_SECONDS)
         assert (node.has("app", NEEDED), node.has("app", {"shop.service": "3.0"})) == (True, False)
         assert not await node.install("app", NEEDED)
         assert not node.has("app", NEEDED)
         node.group.status.phase = "Running"
         node.update()
-        await anyio.sleep(3 * DELAYS[DISCARD])
+        await anyio.sleep(3 * DISCARD_SECONDS)
         assert (node.actions, node.events[1:]) == ([FETCH, INSTALL, DISCARD], ["PackagesUpdated"])
 
 
@@ -189,7 +193,7 @@ async def test_unfinished_installation_prevents_the_start_and_is_repeated(monkey
         node.compare("2.0", "2.0")
         await node.resume()
         assert has_message(await node.install("app", {}), "release_copy.unfinished")
-        await anyio.sleep(3 * DELAYS[DISCARD])
+        await anyio.sleep(3 * DISCARD_SECONDS)
         assert set(node.actions) == {INSTALL}
         node.problem = ""
         await anyio.sleep(300)
@@ -204,6 +208,7 @@ async def test_cancelled_installation_is_unfinished_until_a_job_has_waited_for_i
         with anyio.move_on_after(0.5):
             await node.install("app", NEEDED)
         assert node.is_unfinished("app")
+        node.compare("2.0", "2.0")
         await anyio.sleep(5)
         assert (node.actions, node.is_unfinished("app")) == ([FETCH, INSTALL, INSTALL], False)
 
@@ -265,3 +270,15 @@ async def test_decision_just_before_the_takeover_prevails_over_the_copy(
         node.group.status.assignment.node, node.group.status.phase = "n2", "Starting"
         node.update()
         assert not node.has("app", {})
+
+
+@pytest.mark.parametrize(("name", "action"), [("n1", OFFER), ("n2", FETCH)])
+async def test_copy_begins_as_soon_as_the_comparison_shows_a_release(
+    name: str, action: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(name, monkeypatch) as node:
+        node.compare("1.0", "1.0")
+        await anyio.sleep(60.1)
+        node.compare("2.0", "1.0")
+        await anyio.sleep(1)
+        assert node.actions == [action]
