@@ -74,6 +74,7 @@ def install(
     overrides_holds: bool,
     is_takeover: bool,
     is_downgrade: bool,
+    is_new: bool = False,
 ) -> None:
     """Try to install exactly these versions from the repositories, or at a takeover from the archives in ``copies``.
 
@@ -87,14 +88,20 @@ def install(
     lock_seconds = TAKEOVER_LOCK_SECONDS if is_takeover else LOCK_TIMEOUT_SECONDS
     if not packages.uses_dpkg():
         unlock = ["--disableplugin=versionlock"] * overrides_holds
-        command = [*_DNF, *unlock, "downgrade" if is_downgrade else "upgrade", *_select(versions)]
+        command = [
+            *_DNF,
+            *unlock,
+            "install" if is_new else "downgrade" if is_downgrade else "upgrade",
+            *_select(versions),
+        ]
         shielded = scope if is_takeover else None
         limit = dnf.ScriptLimit(TAKEOVER_SCRIPT_SECONDS, ", ".join(versions), shielded.name) if shielded else None
         with suppress(dnf.Locked):
             _install_with_dnf(command, shielded, dnf.Runner(environment(), lock_seconds, limit))
         return
     extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
-    command = [*_APT, "install", "--no-remove", "--only-upgrade", *["--allow-change-held-packages"] * overrides_holds]
+    command = [*_APT, "install", "--no-remove", *["--allow-change-held-packages"] * overrides_holds]
+    command.append("--no-install-recommends" if is_new else "--only-upgrade")
     command += ["--allow-downgrades"] * is_downgrade
     command.append(f"-oDPkg::Lock::Timeout={lock_seconds}")
     if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.

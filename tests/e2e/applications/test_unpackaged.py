@@ -1,5 +1,6 @@
 """Test the upgrade of programs from npm, pip and archives: its report, its repair, and a failover before that."""
 
+import time
 from pathlib import Path
 
 import pytest
@@ -191,6 +192,50 @@ def test_takeover_installs_the_copy_of_the_new_release(images: Images) -> None:
         # The first attempt has kept all former files, the second one those that were left, and no other one any.
         assert len(office["n1"].run("ls /etc/hasys/office/n1/data/replaced-files").output.split()) == 2
         office["n2"].power_on()
+        office.wait_redundant("app")
+        office.sh("n1", "hasys events --limit 200 | grep -A2 'Package\\|Release'")
+
+
+_NEW_PACKAGES = """set -e; cd /root
+build() {
+  mkdir -p $1/DEBIAN $(dirname $1$3); printf "$4" >$1$3; chmod +x $1$3
+  printf '%s\\n' "Package: $1" 'Version: 1' 'Architecture: all' 'Maintainer: a' 'Description: a' "Depends: $2" \\
+    >$1/DEBIAN/control
+  dpkg-deb --build $1
+}
+build libunits1 dash /usr/share/units.txt meter
+build python3-units libunits1 /usr/lib/python3/dist-packages/units.py 'open("/usr/share/units.txt")'
+build converter dash /usr/bin/converter '#!/bin/sh'
+apt-get install --yes ./*.deb; rm ./*.deb"""
+_MODULES = f"""
+import os, pathlib
+for number in range(FILES):
+    (directory := pathlib.Path(f"{_BOARD}/node_modules/m{{number // 20}}")).mkdir(parents=True, exist_ok=True)
+    (directory / f"{{number}}.js").write_text("// " + os.urandom(4096).hex())
+"""
+
+
+@pytest.mark.parametrize("files", [0, 20_000])
+def test_takeover_installs_the_system_packages_that_a_release_needs(images: Images, files: int) -> None:
+    """With ``-s``, it shows how long the copy and the takeover take if the release replaces this many files."""
+    with open_office(images, Software(["curl"], _MIGRATING)) as office:
+        rewrite_modules = f"python3 - <<'END'\n{_MODULES.replace('FILES', str(files))}END\n"
+        office["n1"].run(rewrite_modules)
+        office.sh("n1", f"hasys protect board meter shop --group app --address {VIP} --yes --proof none")
+        office.wait_redundant("app")
+        office["n1"].run(_NEW_PACKAGES)
+        office["n1"].run(rewrite_modules)
+        office["n1"].run(f"sed -i '2i import units, subprocess; subprocess.run(\"converter\")' {_SITE}/meter.py")
+        _upgrade_active(office, "n1", 1, 2)
+        upgraded = time.monotonic()
+        has_copy = f"grep -s 'board.service.*2.0.0' {_COPY.replace('n1', 'n2')}/index.json"
+        office["n2"].run(f"for i in $(seq 2000); do {has_copy} && exit; sleep 0.1; done; exit 1", timeout=300)
+        copied = time.monotonic()
+        office["n2"].run("! dpkg --status python3-units")
+        office["n1"].power_off()
+        _wait_served(office, "n2", 2, 2)
+        print(f"release of {files} files: copy {copied - upgraded:.1f} s, takeover {time.monotonic() - copied:.1f} s")
+        office["n1"].power_on()
         office.wait_redundant("app")
         office.sh("n1", "hasys events --limit 200 | grep -A2 'Package\\|Release'")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 import os
 import shutil
 import time
@@ -19,7 +18,7 @@ from hasys.comparison.software.releases import read_release
 from hasys.config import NodeConfig
 from hasys.features.protect.agent import copies
 from hasys.features.protect.agent.copies import Index, Lag
-from hasys.features.protect.steps.preparation import release_copy
+from hasys.features.protect.steps.preparation import release_copy, release_packages
 from hasys.features.protect.steps.preparation.blueprint import Blueprint, Software, list_names
 from hasys.features.protect.steps.preparation.channel import open_channel
 from hasys.features.protect.steps.preparation.file_plan import FilePlan, check_space
@@ -94,9 +93,19 @@ class ReleaseJob:
         for node, lag in lags.items():
             own = [item for item in differences.evaluate(self._group) if item.node == node]
             blueprint = self._survey(lag, own) if lag.has_files else Blueprint(Needs(self._name, config.name))
-            has_run = self._has_run(blueprint)
-            archives = [str(file) for file in self._provide_archives(lag, own)] if lag.packages else []
+            changed_ns, path = _find_last_change(blueprint)
+            has_run, inventory = _has_run(blueprint, changed_ns, path), read_inventory()
+            keys = (item.key.partition(":") for item in own if not item.acceptance)
+            differing = {name for kind, _, name in keys if kind == "package"}
+            created, software = self._group.metadata.created.seconds, blueprint.software
+            additions = release_packages.find_additions(inventory, software, differing, created, changed_ns / 1e9)
+            names = release_packages.with_companions(inventory, {*lag.packages, *additions}, differing, created)
+            archives = [str(file) for file in self._provide_archives(lag, names)] if names else []
             owners = list_offered_files(blueprint) | dict.fromkeys(archives, os.geteuid())
+            # A Standby keeps this on its disk, so it gets neither passwords nor the answers to the packages' questions.
+            packages = dict.fromkeys((*software.packages, *(inventory.packages[name] for name in additions)))
+            software = Software(software.platform, tuple(packages), used=tuple(additions))
+            blueprint = replace(blueprint, software=software, accounts=(), user_lookup=())
             description = json.dumps([has_run, archives]).encode() + b"\n" + blueprint.encode()
             Offer(config.run_dir, lag.offer).publish([node], description, owners)
 
@@ -116,31 +125,9 @@ class ReleaseJob:
             release = read_release(machine, name)
             if release.version != version or paths.isdisjoint(map(os.path.realpath, release.sources)):
                 raise release_copy.explain_incomplete(name)  # It has changed again, or its files were accepted.
-        # A Standby keeps this on its disk, so it gets neither passwords nor the answers to the packages' questions.
-        software = Software(blueprint.software.platform, blueprint.software.packages)
-        blueprint = replace(blueprint, software=software, accounts=(), user_lookup=())
         return release_copy.without_settings(blueprint) if lag.unversioned else blueprint
 
-    def _has_run(self, blueprint: Blueprint) -> bool:
-        """Return whether a unit has been started since the code last changed. Refuse code that is still changing."""
-        code = filter(release_copy.is_code, blueprint.entries)
-        ages = ((measure_age(os.lstat(entry.path).st_ctime_ns) / 1e9, entry.path) for entry in code)
-        age, path = min(ages, default=(math.inf, ""))
-        if age < QUIET_SECONDS:
-            raise Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=path))
-        now = time.monotonic()
-        starts = (int(systemd.show(unit, _STARTED)[_STARTED] or 0) / 1e6 for unit in blueprint.needs.units)
-        return any(start and now - start < age for start in starts)
-
-    def _provide_archives(self, lag: Lag, own: list[differences.NodeDifference]) -> list[Path]:
-        inventory, differing = read_inventory(), {item.key for item in own if not item.acceptance}
-        needed = [inventory.packages[name] for name in sorted(inventory.with_dependencies(lag.packages))]
-        since = min((item.installed_at for item in needed if item.name in lag.packages), default=0.0)
-        names = [
-            item.name
-            for item in needed
-            if f"package:{item.name}" in differing or abs(item.installed_at - since) < SAME_UPGRADE_SECONDS
-        ]
+    def _provide_archives(self, lag: Lag, names: list[str]) -> list[Path]:
         directory = offered_directory(self._config, lag.offer)
         ensure_private_directory(directory.parent)
         ensure_private_directory(directory)
@@ -185,12 +172,12 @@ class ReleaseJob:
         """Return what the copy has that is newer than this node's software. A digest does not show that."""
         async with open_channel(self._config, self._group.status.assignment.node, lag.offer) as channel:
             head, _, description = (await channel.read_whole(DESCRIPTION)).partition(b"\n")
-            (has_run, archives), is_newer = json.loads(head), False
+            (has_run, archives), is_newer, blueprint = json.loads(head), False, Blueprint.decode(description)
             if lag.has_files:
-                plan = self._plan(blueprint := Blueprint.decode(description))
+                plan = self._plan(blueprint)
                 await CopiedFiles(directory / _FILES).fetch(blueprint, plan, channel)
                 is_newer = release_copy.is_upgrade(plan)
-            for path in archives:
+            for path in archives if lag.packages or release_packages.find_missing(blueprint.software) else ():
                 with (directory / Path(path).name).open("wb") as file:
                     async for part in channel.stream(path):
                         file.write(part)
@@ -252,10 +239,13 @@ class ReleaseJob:
                 if is_optional and self._plan(blueprint) == whole:  # As on a read-only mount, there is no mixture.
                     copies.write_index(self._directory, index)
                 raise
+            added, lacking = release_packages.install(blueprint.software, self._directory)
             copies.write_index(self._directory, None)  # The copy must not undo an administrator's later downgrade.
-        versions = list_names(_name_programs(index.lag), texts.MAX_LISTED)
+        versions = list_names((*_name_programs(index.lag), *map(" ".join, added.items())), texts.MAX_LISTED)
         installed = msg("upgrades.installed", "installed {packages}", packages=versions)
         self.outcome = Outcome((installed, *kept))
+        if lacking:  # The release may run without them.
+            raise release_packages.explain_lacking(lacking, self._config.name)
 
     def _discard(self) -> None:
         with suppress(FileNotFoundError), lock_directory(self._directory.parent), self._changing():
@@ -269,6 +259,24 @@ class ReleaseJob:
         ensure_private_directory(work_directory(self._config))
         with lock_directory(work_directory(self._config)):
             yield
+
+
+def _find_last_change(blueprint: Blueprint) -> tuple[int, str]:
+    """Return the ctime and the path of the code that has changed last, or 0 if there is none."""
+    changes = (
+        (os.lstat(entry.path).st_ctime_ns, entry.path) for entry in filter(release_copy.is_code, blueprint.entries)
+    )
+    return min(changes, key=lambda change: measure_age(change[0]), default=(0, ""))
+
+
+def _has_run(blueprint: Blueprint, changed_ns: int, path: str) -> bool:
+    """Return whether a unit has been started since the code last changed. Refuse code that is still changing."""
+    age, now = measure_age(changed_ns) / 1e9, time.monotonic()
+    starts = (int(systemd.show(unit, _STARTED)[_STARTED] or 0) / 1e6 for unit in blueprint.needs.units)
+    has_run = any(start and now - start < age for start in starts)
+    if age < (STARTED_QUIET_SECONDS if has_run else QUIET_SECONDS):
+        raise Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=path))
+    return has_run
 
 
 def _name_programs(lag: Lag) -> list[str]:

@@ -1,0 +1,80 @@
+"""The system packages that travel with the copy of a release, because a Standby may be unable to download them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from hasys.features.protect.steps.preparation.blueprint import Software
+from hasys.features.protect.steps.preparation.inventory import Inventory, read_platform
+from hasys.features.protect.steps.preparation.package_units import has_daemon
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.reconciler.upgrades import installer
+from hasys.resources.systemd_unit.upgrades.packages import read_installed
+from hasys.util.package_holds import find_frontend, find_rpm
+from hasys.util.waiting import wait_until
+
+SAME_UPGRADE_SECONDS = 3600.0
+"""What was installed within this time of a package or a release may have come with it."""
+LOCK_WAIT_SECONDS = 60.0
+"""How long a takeover waits for another package manager. The release may not need the packages."""
+
+
+def find_additions(
+    inventory: Inventory, software: Software, differing: Collection[str], protected_at: float, released_at: float
+) -> list[str]:
+    """Return the packages of the Active that a release may need, and that a Standby may lack.
+
+    The comparison knows only what the processes have loaded. The rest is judged by when an administrator has chosen it.
+    A package that brings a service is left out, because someone must decide on which nodes that runs.
+    """
+    since = dict.fromkeys(software.unrelated, max(protected_at, released_at - SAME_UPGRADE_SECONDS))
+    since |= dict.fromkeys({*software.used, *software.wanted} - set(software.principal), protected_at)
+    chosen = (inventory.packages[name] for name in since.keys() & inventory.packages.keys() - inventory.system)
+    names = {item.name for item in chosen if not item.is_automatic and item.installed_at >= since[item.name]}
+    names.update(name for name in software.used if name in differing and name in inventory.packages)
+    brought = {name: with_companions(inventory, [name], differing, protected_at) for name in sorted(names)}
+    return [name for name in brought if not any(has_daemon(inventory, other) for other in brought[name])]
+
+
+def with_companions(
+    inventory: Inventory, names: Collection[str], differing: Collection[str], protected_at: float
+) -> list[str]:
+    """Return these packages, and those of their dependencies that differ on the Standby or have come with them."""
+    found = set()
+    for name in names:
+        for other in inventory.with_dependencies([name]):
+            own, theirs = inventory.packages[name].installed_at, inventory.packages[other].installed_at
+            is_recent = theirs >= protected_at and abs(theirs - own) < SAME_UPGRADE_SECONDS
+            if other == name or other in differing or is_recent:
+                found.add(other)
+    return sorted(found)
+
+
+def find_missing(software: Software) -> dict[str, str]:
+    """Return the versions of the ``used`` packages that this node lacks."""
+    if not software.used or software.platform != read_platform():
+        return {}
+    present = {name for name, package in read_installed(software.used).items() if package.is_complete}
+    return {item.name: item.version for item in software.packages if item.name in set(software.used) - present}
+
+
+def install(software: Software, copy: Path) -> tuple[dict[str, str], dict[str, str]]:
+    """Try to install the missing packages during a takeover. Return those that were added, and those that were not."""
+    if missing := find_missing(software):
+        wait_until(lambda: not (find_frontend() or find_rpm()), LOCK_WAIT_SECONDS, 0.5)
+        installer.install(missing, None, copy, overrides_holds=False, is_takeover=True, is_downgrade=False, is_new=True)
+    lacking = find_missing(software) if missing else {}
+    return {name: version for name, version in missing.items() if name not in lacking}, lacking
+
+
+def explain_lacking(versions: Mapping[str, str], node: str) -> Refused:
+    return Refused(
+        msg(
+            "release_copy.packages_lacking",
+            "the release may need packages that {node} could not install; run '{command}' there",
+            node=node,
+            command=installer.format_command(versions),
+        )
+    )
