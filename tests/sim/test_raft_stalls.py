@@ -1,4 +1,4 @@
-"""Test that short pauses and a busy disk cause no election, which a short lease might not outlast."""
+"""Test that short pauses and a busy disk neither cause an election nor keep one from ending."""
 
 from __future__ import annotations
 
@@ -61,6 +61,26 @@ def test_busy_disks_do_not_move_the_leadership() -> None:
         world.write(leader)
         world.run(1.5)
     assert (world.leader(), core_of(world, leader).term) == (leader, term)
+
+
+@LAN_TIMINGS
+@pytest.mark.parametrize("count", [2, 3])
+@pytest.mark.parametrize("timeouts", [0.3, 0.6, 0.9, 1.5, 5])
+def test_slow_disks_delay_an_election_only_by_its_three_writes(timing: Timing, count: int, timeouts: float) -> None:
+    """The candidate and then the voter store their votes, which together can take longer than an election timeout."""
+    world = start_cluster(count, timing=timing)
+    old = leader_of(world)
+    term = core_of(world, old).term
+    world.delay = (0.001, 0.001)  # Messages keep their order, as on a connection.
+    fsync = timeouts * timing.election_min
+    for machine in world.machines.values():
+        machine.disk_delay = (fsync, fsync)
+    if count == 2:  # The other member of a pair needs this vote.
+        core_of(world, old).become_follower(term)
+    else:
+        world.crash(old, power=True)
+    world.run_until(lambda: world.leader() is not None, timing.election_max + 3 * fsync + SLACK_SECONDS)
+    assert core_of(world, leader_of(world)).term == term + 1
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -77,6 +77,19 @@ def test_rolling_restart_needs_no_answer_from_unreachable_remote_site(seed: int)
         assert awaited_members(world) == ()
 
 
+def test_vote_that_waits_for_a_slow_disk_does_not_extend_the_takeover_check() -> None:
+    world = start_two_sites(1)
+    world.isolate("n4")
+    world.delay = (0.001, 0.001)
+    world.crash(str(world.leader()), power=True)
+    fsync = 0.6 * CHECK_VALID_SECONDS  # The check is valid when the vote is cast, and has expired when it is sent.
+    survivors = [core for name in PRIMARY_SITE if (core := world.machines[name].core) is not None]
+    for core in survivors:
+        world.machines[core.name].disk_delay = (fsync, fsync)
+    world.run_until(lambda: any(core.is_leader for core in survivors), 3 * fsync)
+    assert [core.competitors.awaited_members() for core in survivors if core.is_leader] == [("n4",)]
+
+
 def test_takeover_check_expires() -> None:
     world = start_two_sites(1)
     core = core_of(world, "n2")

@@ -156,8 +156,8 @@ class RaftCore(RaftState):
                 if elections.on_vote_request(peer, term, message.vote_request, self.competitors.takeover_check_age):
                     self._forget_leader()
             case "vote" if self.raft.is_candidate and term == self.term and message.voting:
-                if message.vote.HasField("sole"):
-                    self.competitors.record_no_takeover(message.vote.sole)
+                if message.vote.HasField("sole"):  # The vote may have waited for a disk ever since it was requested.
+                    self.competitors.record_no_takeover(message.vote.sole + now - elections.votes_requested_at)
                 if elections.on_vote(peer, message.vote):
                     self.become_leader()
             case "timeout_now" if peer == self.leader and term == self.term:  # leadership transfer
@@ -280,8 +280,8 @@ class RaftCore(RaftState):
         if self.is_disk_stalled():  # the vote could not be persisted: leave it to the others
             self.elections.deadline = self.now + self.timing.election_min
             return
-        if self.raft.is_candidate:
-            self.raft.become_follower(self.term)
+        # A candidate keeps counting votes until it wins this pre-vote. A voter with a slow disk sends its vote before
+        # its answer to the pre-vote, and its vote in another term would be just as late.
         if self.elections.time_since_leader() >= self.timing.election_min:
             self._forget_leader()
         if self.elections.start_pre_vote():

@@ -36,6 +36,8 @@ class Elections:
         self._attempt = 0
         self._pre_votes: set[str] = set()
         self._votes: set[str] = set()
+        self.votes_requested_at = state.now
+        """When this member last became a candidate."""
         self.last_ack = state.now
         """When this member last acknowledged a leader's heartbeat round or, as leader, sent one.
 
@@ -170,13 +172,13 @@ class Elections:
 
     def _has_won_pre_vote(self) -> bool:
         enough = len(self._pre_votes) >= self._state.members.majority
-        return enough and not self.has_live_leader() and not self._state.raft.is_candidate
+        return enough and not self.has_live_leader()
 
     # ------------------------------------------------------------ vote
     def request_votes(self, *, handed_over: bool) -> bool:
         """Request votes as a new candidate. Return True if its own vote is already a majority."""
         self._pre_votes, self._votes = set(), {self._state.name}
-        self.silent_since = self.last_ack
+        self.silent_since, self.votes_requested_at = self.last_ack, self._state.now
         self.restart_timer()
         last_index, last_term = self._state.journal.last_index, self._state.journal.last_term
         self._state.broadcast(
