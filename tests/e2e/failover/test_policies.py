@@ -20,7 +20,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.cli.terminal import Terminal
-from tests.support.lab.instrumented import Cluster, Lab, RootDiskLab
+from tests.support.lab.instrumented import Cluster, Lab, MemoryDiskLab
 from tests.support.messages import english, has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -128,7 +128,7 @@ def shared_cluster() -> Iterator[tuple[Cluster, Watch]]:
     reason = missing()
     if reason:
         pytest.skip(reason)
-    with RootDiskLab() as lab:
+    with MemoryDiskLab() as lab:
         cluster = Cluster(lab, nodes=("n1", "n2", "n3"), witness=None)
         settings: dict[str, dict[str, Any]] = {
             "n1": {"reboot": shell(REBOOT_COMMAND.format(disk=lab.record.data / "n1"))},

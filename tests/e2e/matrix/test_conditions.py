@@ -30,17 +30,26 @@ from tests.support.lab.environment import (
     MAX_OUTAGE_SECONDS,
     USE_ETCD,
     VIP,
+    FailoverEnv,
     Scenario,
+    create_failover_env,
     pause,
 )
 from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
-from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.instrumented import Cluster, Lab, RootDiskLab
 from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.lab
 
 BLOCK_BYTES = 4096
 """The allocation unit of the file system."""
+
+
+@pytest.fixture(scope="module")
+def env() -> Iterator[FailoverEnv]:
+    """Yield a cluster whose journals feel the load on the disk."""
+    yield from create_failover_env(lab_class=RootDiskLab)
+
 
 # ---------------------------------------------------------------- row 23
 CPU_LOAD_SCRIPT = "while True: pass"

@@ -22,7 +22,7 @@ from hasys.lab.shell import until
 from hasys.node.supervision.supervisor import PROCESS_ENDED
 from tests import ROOT
 from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
-from tests.support.lab.instrumented import Cluster, Lab, RootDiskLab
+from tests.support.lab.instrumented import Cluster, Lab, MemoryDiskLab
 from tests.support.messages import pattern
 
 VIP, VIP6, PORT = "10.77.0.100", "fd77::100", 8080
@@ -177,15 +177,15 @@ def lab_or_skip(lab_class: type[Lab] = Lab) -> Iterator[Lab]:
 
 
 @contextmanager
-def cluster_or_skip(*, use_etcd: bool = USE_ETCD) -> Iterator[Cluster]:
+def cluster_or_skip(*, use_etcd: bool = USE_ETCD, lab_class: type[Lab] = MemoryDiskLab) -> Iterator[Cluster]:
     """Yield a cluster in a new lab. The cluster has not been started."""
-    with lab_or_skip(EtcdLab if use_etcd else RootDiskLab) as lab:
+    with lab_or_skip(EtcdLab if use_etcd else lab_class) as lab:
         yield EtcdCluster(lab) if isinstance(lab, EtcdLab) else Cluster(lab)
 
 
-def create_failover_env(*, use_etcd: bool = USE_ETCD) -> Iterator[FailoverEnv]:
+def create_failover_env(*, use_etcd: bool = USE_ETCD, lab_class: type[Lab] = MemoryDiskLab) -> Iterator[FailoverEnv]:
     """Yield a started environment for a fixture, and tear it down afterwards."""
-    with cluster_or_skip(use_etcd=use_etcd) as cluster:
+    with cluster_or_skip(use_etcd=use_etcd, lab_class=lab_class) as cluster:
         yield start_failover_env(cluster)
 
 

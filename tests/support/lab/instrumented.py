@@ -12,7 +12,7 @@ from hasys.lab import cluster, lab
 from hasys.lab.cluster import CommandFailed, disk_manifest, hasys_command
 from hasys.lab.feed import Status, StatusFeed
 from hasys.lab.machine import Machine, Spec
-from hasys.lab.shell import TELLERS, LabError
+from hasys.lab.shell import TELLERS, LabError, run
 from hasys.lab.switch import OBSERVER
 from hasys.linux.netlink import IFF_UP
 from tests.support.lab.commands import WarmSpawner, run_hasys, start_at_boot
@@ -22,7 +22,7 @@ from tests.support.lab.lines import Line, LongSwitch, Way
 from tests.support.lab.mount_namespace import has_private_mounts
 from tests.support.lab.volatile_machine import VolatileMachine, share_mounts_below
 
-__all__ = ["Cluster", "Lab", "RootDiskLab", "disk_manifest"]
+__all__ = ["Cluster", "Lab", "MemoryDiskLab", "RootDiskLab", "disk_manifest"]
 
 
 class Lab(lab.Lab):
@@ -35,13 +35,16 @@ class Lab(lab.Lab):
     def __init__(self) -> None:
         super().__init__()
         if has_private_mounts():
-            share_mounts_below(self.record.data)
+            self._mount_data()
         self.switch: LongSwitch = LongSwitch(self.record)
         self.on_close(self.switch.close)
         self.holders = HolderMonitor(self.machines)
         self.on_close(self.holders.close)
         self._boot_arguments: dict[str, Sequence[str]] = {}
         """The arguments of the hasys command that each machine runs at boot."""
+
+    def _mount_data(self) -> None:
+        share_mounts_below(self.record.data)
 
     def line(self, machine: str, way: Way) -> Line:
         """Put a machine behind a WAN link. The machine need not exist yet."""
@@ -73,12 +76,23 @@ class Lab(lab.Lab):
 class RootDiskLab(Lab):
     """A lab whose machines keep their files on the root file system, and lose no writes.
 
-    A drill sees no other file system without fstab. Tests of timing need it too: an fsync on a volatile disk passes
-    through more kernel threads, and does not feel the load of the host's disk.
+    A drill sees no other file system without fstab. A test that loads the disk needs it too, because an fsync on a
+    volatile disk does not feel the load of the host's disk.
     """
 
     def _create_machine(self, spec: Spec) -> Machine:
         return Machine(spec, self.record, self.switch)
+
+
+class MemoryDiskLab(RootDiskLab):
+    """A lab whose machines keep their files in memory, and lose no writes. It is for tests of timing.
+
+    The failover bound assumes a fast fsync. On the host's disk, an fsync waits for the writes of all other tests, and
+    on a volatile disk it passes through kernel threads that wait for a processor.
+    """
+
+    def _mount_data(self) -> None:
+        run("mount", "-t", "tmpfs", "-o", "mode=700", "--make-shared", "tmpfs", str(self.record.data))
 
 
 class Cluster(cluster.Cluster):
