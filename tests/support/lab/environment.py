@@ -7,7 +7,7 @@ import os
 import re
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -18,7 +18,8 @@ from hasys.lab.cluster import READY, address_manifest, application_manifest, gro
 from hasys.lab.instruments import Probe, Watch
 from hasys.lab.lab import missing
 from hasys.lab.machine import Machine
-from hasys.lab.shell import until
+from hasys.lab.shell import LabError, until
+from hasys.lab.verdict import Outage
 from hasys.node.supervision.supervisor import PROCESS_ENDED
 from tests import ROOT
 from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
@@ -100,8 +101,24 @@ class FailoverEnv:
         Stalls of the probe are excluded.
         """
         self.probe.wait_answer(10)
-        outage = self.probe.outage(since).felt
-        assert outage <= seconds, f"away for {outage * 1000:.0f} ms"
+        outage = self.probe.outage(since)
+        assert outage.felt <= seconds, self._describe_outage(outage)
+
+    def _describe_outage(self, outage: Outage) -> str:
+        """Return the timeline of an outage, which shows the step that was late and whether the host paused."""
+        began = datetime.fromtimestamp(time.time() - time.monotonic() + outage.begin, UTC)
+        pauses = [end - start for start, end in self.watch.dark(outage.begin - 1) if outage.begin < end <= outage.end]
+        events = []
+        with suppress(LabError):  # There may be no quorum.
+            events = json.loads(self.cluster.hasys("events", "--limit", "15", "-o", "json"))
+        return "\n".join(
+            [
+                f"away for {outage.felt * 1000:.0f} ms from {began:%T.%f} UTC; "
+                f"the observer paused {len(pauses)} times, for {sum(pauses) * 1000:.0f} ms in total",
+                *(f"{event['time']} {event['reason']}: {event['message']}" for event in events),
+                *(f"--- log of {name}\n{self.machine(name).tail(20)}" for name in self.cluster.members),
+            ]
+        )
 
     def assert_stayed(self, node: str, since: float) -> None:
         """Assert that only ``node`` has answered for the address since ``since``, with no noticeable outage."""
