@@ -21,7 +21,7 @@ from hasys.features.backups.steps.bare_restore.old_cluster import find_running_n
 from hasys.features.backups.steps.bare_restore.provisioning import Provisioning
 from hasys.features.backups.steps.bare_restore.selection import describe_doubts
 from hasys.features.backups.steps.bare_restore.sources import GroupSource, SourceSearch
-from hasys.features.backups.steps.kit.download import describe_lack_of_space
+from hasys.features.protect.steps.preparation.file_plan import explain_no_space
 from hasys.features.protect.steps.preparation.steps import list_objects
 from hasys.features.protect.workflow.preparation import describe_plan
 from hasys.features.protect.workflow.protect import check_manifests, select_nodes
@@ -263,7 +263,7 @@ def _check_space(plan: Plan) -> Iterator[str]:
         peak, spare = needed.copy(), find_disk(plan.config.data_dir / "restores" / source.name / "copies")
         for disk, size in sizes:
             peak[disk if has_space(disk, peak[disk] + size) else spare] += size
-        yield from (describe_lack_of_space(disk, size) for disk, size in peak.items() if not has_space(disk, size))
+        yield from (explain_no_space(disk, size) for disk, size in peak.items() if not has_space(disk, size))
 
 
 async def _check_cluster(cluster: Client, plan: Plan) -> None:

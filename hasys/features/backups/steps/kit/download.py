@@ -15,8 +15,8 @@ from hasys.features.backups.restic.repository import Repository
 from hasys.features.backups.steps.kit import layout
 from hasys.features.backups.steps.kit.layout import KitIndex
 from hasys.features.protect.steps.preparation.blueprint import Blueprint
+from hasys.features.protect.steps.preparation.file_plan import explain_no_space
 from hasys.model.coded_messages import msg
-from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
 from hasys.model.recovery_kit import KIT_NAME
 from hasys.model.snapshots import METADATA_PATH
@@ -70,7 +70,7 @@ class Kit:
     async def fetch(self, names: Iterable[str], size: int = 0) -> None:
         """Download files and directories of the kit, which have at most this size. Raises ``HasysError``."""
         if not has_space(self.target, size):
-            raise Refused(describe_lack_of_space(self.target, size))
+            raise Refused(explain_no_space(self.target, size))
         if paths := [f"{KIT_PATH}/{name}" for name in names]:
             await self.repository.restore(self.snapshot_id, self.target, paths)
 
@@ -84,12 +84,3 @@ async def open_kit(repository: Repository, snapshot_id: str, downloads: Path) ->
     except NotFound:
         return None
     return kit if (kit.directory / layout.INDEX).exists() else None
-
-
-def describe_lack_of_space(directory: object, size: int) -> str:
-    return msg(
-        "preparation.no_space",
-        "{path} has too little free space for {size}; free some space there",
-        path=directory,
-        size=format_bytes(size),
-    )
