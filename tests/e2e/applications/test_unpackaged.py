@@ -233,6 +233,7 @@ def test_takeover_installs_the_system_packages_that_a_release_needs(images: Imag
         copied = time.monotonic()
         office["n2"].run("! dpkg --status python3-units")
         office["n1"].power_off()
+        office["n2"].run(f"for i in $(seq 2000); do {has_copy} || exit 0; sleep 0.1; done; exit 1", timeout=300)
         _wait_served(office, "n2", 2, 2)
         print(f"release of {files} files: copy {copied - upgraded:.1f} s, takeover {time.monotonic() - copied:.1f} s")
         office["n1"].power_on()
