@@ -460,6 +460,8 @@ def _count_failure(builder: DecisionBuilder, name: str, cause: str) -> None:
     holder, epoch = group.assignment.node, group.assignment.epoch
     previous = group.record.failures.get(holder)
     is_refused = {resource.refused for resource in list_failed_vital_resources(group)} == {True}
+    if previous and not previous.refused:  # That failure still keeps other nodes from installing the same release.
+        is_refused = False
     failure = GroupFailureRecord(epoch, cause, previous.count + 1 if previous else 1, is_refused)
     elsewhere = {node: previous for node, previous in group.record.failures.items() if node != holder}
     builder.set_group_record(name, replace(group.record, failures={**elsewhere, holder: failure}))

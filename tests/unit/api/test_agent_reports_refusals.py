@@ -28,11 +28,9 @@ class Cluster:
         self.log = CommandLog()
         self.log.must_put(group("web", *NODES), delay("app"))
         assert self.log.assign(node="n1", epoch=1).done
-        for epoch, node in enumerate(NODES, 1):
+        for node in NODES:
             assert self.decide() == node
-            status = pb.ResourceStatus(node=node, epoch=epoch, state="Failed", refused=refused or None)
-            self.report(node, statuses=[api_pb2.StatusReport(key=Ref("Delay", "web", "app").key(), status=status)])
-            self.decide()
+            self.report_state("Failed", refused=refused)
         assert (self.decide(), self.status.phase, sorted(self.status.failures)) == ("n3", "Failed", [*NODES])
 
     @property
@@ -44,6 +42,13 @@ class Cluster:
         refused, mutations = plan_report_mutations(request, Caller(NODE, node), self.log.machine)
         assert not refused
         assert not mutations or self.log.apply(*mutations).done
+
+    def report_state(self, state: str, *, refused: bool = False) -> None:
+        """Report the state of the resource on the assigned node, and run the controller."""
+        node, epoch = self.status.assignment.node, self.status.assignment.epoch
+        status = pb.ResourceStatus(node=node, epoch=epoch, state=state, refused=refused or None)
+        self.report(node, statuses=[api_pb2.StatusReport(key=Ref("Delay", "web", "app").key(), status=status)])
+        self.decide()
 
     def decide(self, **changes: object) -> str:
         """Run the controller, for which no time passes, and return the assigned node."""
@@ -83,3 +88,12 @@ def test_other_failures_stay(refused: bool, node: str, name: str, epoch: int) ->
     revision = cluster.log.machine.revision
     cluster.report(node, ended_refusals={name: epoch})
     assert (cluster.log.machine.revision, cluster.decide()) == (revision, "n3")
+
+
+@pytest.mark.parametrize("was_refused", [True, False])
+def test_refusal_does_not_hide_an_earlier_failure(was_refused: bool) -> None:
+    """A node refuses once its failed release is taken back. Another node must still not install that release."""
+    cluster = Cluster(refused=was_refused)
+    cluster.report_state("Starting")
+    cluster.report_state("Failed", refused=True)
+    assert (cluster.status.failures["n3"].count, cluster.status.failures["n3"].refused) == (2, was_refused)
