@@ -319,7 +319,7 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
         group.phase is Phase.RUNNING
         and builder.now >= builder.wait_start_time(group.seen.phase_since) + STABLE_RUN_SECONDS
     )
-    if group.phase is not Phase.FAILED:
+    if group.phase is not Phase.FAILED or _has_failed_since_refusal(group):
         _count_failure(builder, name, cause)
         group = builder.groups[name]
     node = node_selection.select_node_without_failures(group, builder.view, without=[holder])
@@ -453,6 +453,12 @@ def _failure_count(group: Group, node: str) -> int:
     """Return the recorded number of times that the group has failed on this node."""
     previous = group.record.failures.get(node)
     return previous.count if previous else 0
+
+
+def _has_failed_since_refusal(group: Group) -> bool:
+    """Return whether a start after a repair in place has failed. The phase may have been Failed all the time."""
+    failure = group.record.failures.get(group.assignment.node)
+    return bool(failure and failure.refused) and any(not each.refused for each in list_failed_vital_resources(group))
 
 
 def _count_failure(builder: DecisionBuilder, name: str, cause: str) -> None:

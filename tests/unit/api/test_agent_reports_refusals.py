@@ -11,6 +11,7 @@ from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.conversion.placement_input import group_of
 from hasys.conversion.records import write_record
 from hasys.placement.decide import evaluate_placement
+from hasys.resources.systemd_unit.upgrades.scope import has_failed_elsewhere
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
@@ -97,3 +98,13 @@ def test_refusal_does_not_hide_an_earlier_failure(was_refused: bool) -> None:
     cluster.report_state("Starting")
     cluster.report_state("Failed", refused=True)
     assert (cluster.status.failures["n3"].count, cluster.status.failures["n3"].refused) == (2, was_refused)
+
+
+@pytest.mark.parametrize("states", [["Starting", "Failed"], ["Failed"]])
+def test_failure_after_a_repair_in_place_replaces_the_refusal(states: list[str]) -> None:
+    """The leader may never see the start, for example while another unit has yet to notice the repair."""
+    cluster = Cluster()
+    for state in (*states, "Failed"):
+        cluster.report_state(state)
+    assert cluster.status.failures["n3"].count == 2
+    assert has_failed_elsewhere(cluster.log.stored(GROUP).group, "n1")
