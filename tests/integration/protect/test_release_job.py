@@ -1,17 +1,25 @@
-"""Repeat the installation of a copy that was interrupted."""
+"""Offer, fetch and install a copy when a part of the work fails."""
 
 from __future__ import annotations
 
+import errno
+import json
 import os
+import threading
+from collections.abc import AsyncIterator
+from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import anyio
 import pytest
 
 from hasys.api.schema import kinds
 from hasys.features.protect.agent import copies
-from hasys.features.protect.steps.preparation import release_job
+from hasys.features.protect.steps.preparation import release_job, release_packages
+from hasys.features.protect.steps.preparation.blueprint import Package, Software
 from hasys.features.protect.steps.preparation.release_copy import CopiedFiles
 from hasys.model.errors import Refused
 from hasys.reconciler.upgrades.installer import copy_directory
@@ -22,6 +30,7 @@ from tests.support.offered_tree import Source
 from tests.support.surveyed_files import write
 
 NEEDED = {"shop.service": "2"}
+SOFTWARE = Software(release_packages.read_platform(), (Package("converter", "1"),), used=("converter",))
 
 
 class Standby:
@@ -31,7 +40,7 @@ class Standby:
         self.needed = needed
         self.config = SimpleNamespace(name="n2", data_dir=tmp_path, run_dir=tmp_path)
         self.copy, self.quarantined = copy_directory(self.config, "web"), list[str]()
-        source = Source(write(tmp_path / "app", {"main.js": "2", "same.js": ""}))
+        source = self.source = Source(write(tmp_path / "app", {"main.js": "2", "same.js": ""}))
         os.utime(write(tmp_path / "app", {"main.js": "1", "same.js": ""}) / "main.js", (1, 1))
         self.copy.mkdir(parents=True)
         anyio.run(CopiedFiles(self.copy / "files").fetch, source.blueprint, source.plan(), source)
@@ -111,3 +120,29 @@ def test_active_drops_the_copy_that_it_started_without(
         RuntimeRecords(tmp_path / "resources").write("web", "shop", {"epoch": 1})
     node.run(copies.OFFER)
     assert node.copy.exists() != has_started
+
+
+@pytest.mark.parametrize("fault", ["query", "error", "hang"])
+def test_release_starts_whatever_becomes_of_its_packages(
+    fault: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, has_ended = Standby(tmp_path, monkeypatch), threading.Event()
+
+    def install(*_: object, **__: object) -> None:
+        if fault != "hang":
+            raise OSError("apt-get has stalled")
+        assert has_ended.wait(20), "the takeover waits for a script that hangs"
+
+    monkeypatch.setattr(CopiedFiles, "read_blueprint", lambda _: replace(node.source.blueprint, software=SOFTWARE))
+    monkeypatch.setattr(release_job, "apply_files", AsyncMock())
+    query = Mock(return_value={}, side_effect=OSError("the database is locked") if fault == "query" else None)
+    monkeypatch.setattr(release_packages, "read_installed", query)
+    monkeypatch.setattr(release_packages, "wait_until", Mock())
+    monkeypatch.setattr(release_packages, "INSTALL_SECONDS", 0.0 if fault == "hang" else 60.0)
+    monkeypatch.setattr(release_packages.installer, "install", install)
+    try:
+        with pytest.raises(Refused, match="converter"):
+            node.run(copies.INSTALL)
+    finally:
+        has_ended.set()
+    assert copies.read_index(node.copy) is None

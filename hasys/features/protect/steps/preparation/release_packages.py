@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from hasys.features.protect.steps.preparation.blueprint import Software
@@ -19,6 +21,8 @@ SAME_UPGRADE_SECONDS = 3600.0
 """What was installed within this time of a package or a release may have come with it."""
 LOCK_WAIT_SECONDS = 60.0
 """How long a takeover waits for another package manager. The release may not need the packages."""
+INSTALL_SECONDS = 120.0
+"""How long it waits for the installation, which then goes on. A script may be waiting for the service itself."""
 
 
 def find_additions(
@@ -56,7 +60,9 @@ def find_missing(software: Software) -> dict[str, str]:
     """Return the versions of the ``used`` packages that this node lacks."""
     if not software.used or software.platform != read_platform():
         return {}
-    present = {name for name, package in read_installed(software.used).items() if package.is_complete}
+    present = set[str]()
+    with suppress(OSError):  # The release itself does not depend on the package database.
+        present = {name for name, package in read_installed(software.used).items() if package.is_complete}
     return {item.name: item.version for item in software.packages if item.name in set(software.used) - present}
 
 
@@ -64,9 +70,19 @@ def install(software: Software, copy: Path) -> tuple[dict[str, str], dict[str, s
     """Try to install the missing packages during a takeover. Return those that were added, and those that were not."""
     if missing := find_missing(software):
         wait_until(lambda: not (find_frontend() or find_rpm()), LOCK_WAIT_SECONDS, 0.5)
-        installer.install(missing, None, copy, overrides_holds=False, is_takeover=True, is_downgrade=False, is_new=True)
+        # dpkg must not be interrupted, and it outlives the job.
+        thread = threading.Thread(target=_try_to_install, args=(missing, copy), daemon=True)
+        thread.start()
+        thread.join(INSTALL_SECONDS)
     lacking = find_missing(software) if missing else {}
     return {name: version for name, version in missing.items() if name not in lacking}, lacking
+
+
+def _try_to_install(versions: Mapping[str, str], copy: Path) -> None:
+    with suppress(OSError):  # The caller checks the result.
+        installer.install(
+            versions, None, copy, overrides_holds=False, is_takeover=True, is_downgrade=False, is_new=True
+        )
 
 
 def explain_lacking(versions: Mapping[str, str], node: str) -> Refused:
