@@ -19,12 +19,15 @@ import pytest
 from hasys.api.schema import kinds
 from hasys.features.protect.agent import copies
 from hasys.features.protect.steps.preparation import release_job, release_packages
-from hasys.features.protect.steps.preparation.blueprint import Package, Software
+from hasys.features.protect.steps.preparation.blueprint import Blueprint, Package, Software
+from hasys.features.protect.steps.preparation.inventory import Inventory
 from hasys.features.protect.steps.preparation.release_copy import CopiedFiles
 from hasys.model.errors import Refused
+from hasys.model.preparation import Needs
 from hasys.reconciler.upgrades.installer import copy_directory
 from hasys.reconciler.upgrades.requests import Request
 from hasys.resources.adoption_records import RuntimeRecords
+from hasys.util.offers import DESCRIPTION, Offer
 from hasys.v1 import objects_pb2 as pb
 from tests.support.offered_tree import Source
 from tests.support.surveyed_files import write
@@ -146,3 +149,69 @@ def test_release_starts_whatever_becomes_of_its_packages(
     finally:
         has_ended.set()
     assert copies.read_index(node.copy) is None
+
+
+class Active:
+    """A node that has a new release, and has installed its packages just before the group was created."""
+
+    def __init__(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, packages: dict[str, str]) -> None:
+        self.config = SimpleNamespace(name="n1", data_dir=tmp_path, run_dir=tmp_path)
+        self.group = pb.Group(metadata=pb.Metadata(name="web"))
+        self.group.metadata.created.seconds, self.group.status.assignment.node = 1000, "n1"
+        self.unavailable = ""
+        inventory = Inventory(
+            [
+                Package("server", "2", depends=(("libserver",),), installed_at=900),
+                Package("libserver", "2", is_automatic=True, installed_at=900),
+                Package("converter", "1", installed_at=2000),
+            ],
+            {},
+        )
+        self.blueprint = Blueprint(Needs("web", "n1"), Software(unrelated=("converter",)))
+        monkeypatch.setattr(release_job.persistent_object_cache, "read_objects", lambda _: [kinds.wrap(self.group)])
+        monkeypatch.setattr(copies, "list_lags", lambda _: {"n2": copies.Lag("1", "offer", NEEDED, packages)})
+        monkeypatch.setattr(release_job, "read_inventory", lambda: inventory)
+        monkeypatch.setattr(release_job.ReleaseJob, "_survey", lambda *_: self.blueprint)
+        monkeypatch.setattr(release_job.ReleaseJob, "_provide_archives", self._provide)
+
+    def offer(self) -> tuple[list[str], tuple[str, ...]]:
+        """Return the offered archives, and the packages that a takeover would add."""
+        release_job.ReleaseJob(self.config, Request(copies.OFFER, "web")).run()
+        (content,) = Offer(self.config.run_dir, "offer").read("n2", [(DESCRIPTION, 0, 100_000)])
+        head, _, description = (content or b"").partition(b"\n")
+        return json.loads(head)[1], Blueprint.decode(description).software.used
+
+    def _provide(self, lag: copies.Lag, names: list[str]) -> list[Path]:
+        if self.unavailable in names:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return [Path(name) for name in names]
+
+
+@pytest.mark.parametrize(("packages", "archives"), [({}, []), ({"server": "2"}, ["libserver", "server"])])
+def test_release_and_upgrade_are_offered_without_the_archive_of_an_addition(
+    packages: dict[str, str], archives: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = Active(tmp_path, monkeypatch, packages)
+    assert node.offer() == (["converter", *archives], ("converter",))
+    node.unavailable = "converter"
+    assert node.offer() == (archives, ("converter",))
+
+
+def test_release_is_copied_although_the_disk_has_no_room_for_its_packages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def stream(_: str) -> AsyncIterator[bytes]:
+        yield b"a part"
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    node, lag = Standby(tmp_path, monkeypatch), copies.Lag("1", "later", NEEDED)
+    description = b'[true, ["/converter.deb"]]\n' + replace(node.source.blueprint, software=SOFTWARE).encode()
+    channel = SimpleNamespace(read_whole=AsyncMock(return_value=description), read=AsyncMock(), stream=stream)
+    monkeypatch.setattr(copies, "find_lag", lambda *_: lag)
+    monkeypatch.setattr(release_job, "open_channel", lambda *_: nullcontext(channel))
+    monkeypatch.setattr(CopiedFiles, "fetch", AsyncMock())
+    monkeypatch.setattr(release_packages, "read_installed", lambda _: {})
+    monkeypatch.setattr(release_job.commands, "run", Mock())
+    node.run(copies.FETCH)
+    assert (index := copies.read_index(node.copy)) is not None
+    assert (index.lag, list(node.copy.glob("*.deb"))) == (lag, [])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import shutil
 import time
@@ -32,7 +33,7 @@ from hasys.features.protect.steps.preparation.survey import survey
 from hasys.features.protect.workflow.preparation import list_replicated_paths
 from hasys.features.protect.workflow.repair import add_differences
 from hasys.model.coded_messages import join_texts, msg
-from hasys.model.errors import NotFound, Refused
+from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.preparation import Needs
 from hasys.model.protected_paths import is_within
 from hasys.reconciler.cluster import persistent_object_cache
@@ -46,6 +47,8 @@ from hasys.util.offers import DESCRIPTION, Offer
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
 
 QUIET_SECONDS, STARTED_QUIET_SECONDS = 10.0, 1.0
 """How long the code must have stayed as it is. No installer says when it has finished, but a restart suggests it."""
@@ -99,8 +102,9 @@ class ReleaseJob:
             differing = {name for kind, _, name in keys if kind == "package"}
             created, software = self._group.metadata.created.seconds, blueprint.software
             additions = release_packages.find_additions(inventory, software, differing, created, changed_ns / 1e9)
-            names = release_packages.with_companions(inventory, {*lag.packages, *additions}, differing, created)
-            archives = [str(file) for file in self._provide_archives(lag, names)] if names else []
+            upgrades = release_packages.with_companions(inventory, lag.packages, differing, 0.0)  # Of any age.
+            optional = release_packages.with_companions(inventory, additions, differing, created)
+            archives = [str(file) for file in self._try_archives(lag, upgrades, optional)]
             owners = list_offered_files(blueprint) | dict.fromkeys(archives, os.geteuid())
             # A Standby keeps this on its disk, so it gets neither passwords nor the answers to the packages' questions.
             packages = dict.fromkeys((*software.packages, *(inventory.packages[name] for name in additions)))
@@ -108,6 +112,16 @@ class ReleaseJob:
             blueprint = replace(blueprint, software=software, accounts=(), user_lookup=())
             description = json.dumps([has_run, archives]).encode() + b"\n" + blueprint.encode()
             Offer(config.run_dir, lag.offer).publish([node], description, owners)
+
+    def _try_archives(self, lag: Lag, upgrades: list[str], optional: list[str]) -> list[Path]:
+        """A Standby without the release is refused, but it can download the ``optional`` packages, or do without."""
+        if optional:
+            try:
+                return self._provide_archives(lag, sorted({*upgrades, *optional}))
+            except (HasysError, OSError) as error:
+                log.warning("offering the release without the archives of %s: %s", ", ".join(optional), error)
+                withdraw(self._config, lag.offer)
+        return self._provide_archives(lag, upgrades) if upgrades else []
 
     def _survey(self, lag: Lag, own: list[differences.NodeDifference]) -> Blueprint:
         views = [
@@ -177,10 +191,17 @@ class ReleaseJob:
                 plan = self._plan(blueprint)
                 await CopiedFiles(directory / _FILES).fetch(blueprint, plan, channel)
                 is_newer = release_copy.is_upgrade(plan)
-            for path in archives if lag.packages or release_packages.find_missing(blueprint.software) else ():
-                with (directory / Path(path).name).open("wb") as file:
-                    async for part in channel.stream(path):
-                        file.write(part)
+            try:
+                for path in archives if lag.packages or release_packages.find_missing(blueprint.software) else ():
+                    with (directory / Path(path).name).open("wb") as file:
+                        async for part in channel.stream(path):
+                            file.write(part)
+            except OSError as error:
+                if not lag.has_files:
+                    raise
+                log.warning("keeping the release without the archives of its packages: %s", error)
+                for path in archives:
+                    (directory / Path(path).name).unlink(missing_ok=True)
         packages = lag.packages if lag.packages and installer.can_install_copies(lag.packages, directory) else {}
         if not (packages or lag.has_files):
             raise release_copy.explain_incomplete(" ".join(lag.packages))
