@@ -215,3 +215,16 @@ def test_release_is_copied_although_the_disk_has_no_room_for_its_packages(
     node.run(copies.FETCH)
     assert (index := copies.read_index(node.copy)) is not None
     assert (index.lag, list(node.copy.glob("*.deb"))) == (lag, [])
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_package_is_not_added_if_the_standby_has_it_or_may_lack_it(
+    is_accepted: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = Active(tmp_path, monkeypatch, {})
+    if is_accepted:
+        node.blueprint = replace(node.blueprint, needs=Needs("web", "n1", accepted=("package:converter",)))
+    else:
+        facts = {"n1": pb.Fact(attributes={"version": "1"}), "n2": pb.Fact(attributes={"version": "0.9"})}
+        node.group.status.comparison.differences.add(key="package:converter", nodes=facts)
+    assert node.offer() == ([], ())

@@ -101,7 +101,8 @@ class ReleaseJob:
             keys = (item.key.partition(":") for item in own if not item.acceptance)
             differing = {name for kind, _, name in keys if kind == "package"}
             created, software = self._group.metadata.created.seconds, blueprint.software
-            additions = release_packages.find_additions(inventory, software, differing, created, changed_ns / 1e9)
+            settled, released = self._list_settled(node, blueprint.needs), changed_ns / 1e9
+            additions = release_packages.find_additions(inventory, software, differing, created, released, settled)
             upgrades = release_packages.with_companions(inventory, lag.packages, differing, 0.0)  # Of any age.
             optional = release_packages.with_companions(inventory, additions, differing, created)
             archives = [str(file) for file in self._try_archives(lag, upgrades, optional)]
@@ -112,6 +113,12 @@ class ReleaseJob:
             blueprint = replace(blueprint, software=software, accounts=(), user_lookup=())
             description = json.dumps([has_run, archives]).encode() + b"\n" + blueprint.encode()
             Offer(config.run_dir, lag.offer).publish([node], description, owners)
+
+    def _list_settled(self, node: str, needs: Needs) -> set[str]:
+        """Return the packages that a Standby has in another version, or whose difference was accepted."""
+        stored = (item for item in self._group.status.comparison.differences if node in item.nodes)
+        keys = (*needs.accepted, *(item.key for item in stored if "version" in item.nodes[node].attributes))
+        return {key.removeprefix("package:") for key in keys if key.startswith("package:")}
 
     def _try_archives(self, lag: Lag, upgrades: list[str], optional: list[str]) -> list[Path]:
         """A Standby without the release is refused, but it can download the ``optional`` packages, or do without."""

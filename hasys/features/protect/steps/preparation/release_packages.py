@@ -9,7 +9,8 @@ from pathlib import Path
 
 from hasys.features.protect.steps.preparation.blueprint import Software
 from hasys.features.protect.steps.preparation.inventory import Inventory, read_platform
-from hasys.features.protect.steps.preparation.package_units import has_daemon
+from hasys.features.protect.steps.preparation.package_units import has_daemon, list_applications
+from hasys.features.protect.steps.preparation.survey import CRON_FILE
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.reconciler.upgrades import installer
@@ -26,20 +27,39 @@ INSTALL_SECONDS = 120.0
 
 
 def find_additions(
-    inventory: Inventory, software: Software, differing: Collection[str], protected_at: float, released_at: float
+    inventory: Inventory,
+    software: Software,
+    differing: Collection[str],
+    protected_at: float,
+    released_at: float,
+    settled: Collection[str] = (),
 ) -> list[str]:
     """Return the packages of the Active that a release may need, and that a Standby may lack.
 
     The comparison knows only what the processes have loaded. The rest is judged by when an administrator has chosen it.
-    A package that brings a service is left out, because someone must decide on which nodes that runs.
+    A package that brings a service or a job is left out, because someone must decide on which nodes that runs.
+    So are the ``settled`` ones, which the Standby has, or whose difference an operator has accepted.
     """
     since = dict.fromkeys(software.unrelated, max(protected_at, released_at - SAME_UPGRADE_SECONDS))
     since |= dict.fromkeys({*software.used, *software.wanted} - set(software.principal), protected_at)
     chosen = (inventory.packages[name] for name in since.keys() & inventory.packages.keys() - inventory.system)
     names = {item.name for item in chosen if not item.is_automatic and item.installed_at >= since[item.name]}
     names.update(name for name in software.used if name in differing and name in inventory.packages)
-    brought = {name: with_companions(inventory, [name], differing, protected_at) for name in sorted(names)}
-    return [name for name in brought if not any(has_daemon(inventory, other) for other in brought[name])]
+    names.difference_update(settled)
+    present = inventory.system | inventory.with_dependencies(set(software.used) - names)
+
+    def starts_something(name: str) -> bool:
+        companions = with_companions(inventory, [name], differing, protected_at)
+        others = {name} | (inventory.with_dependencies([name]) - present)  # The repositories would supply these.
+        return any(has_daemon(inventory, other) for other in companions) or any(
+            list_applications(inventory.units_of(other)) or _has_cron_job(inventory, other) for other in others
+        )
+
+    return [name for name in sorted(names) if not starts_something(name)]
+
+
+def _has_cron_job(inventory: Inventory, name: str) -> bool:
+    return any(map(CRON_FILE.fullmatch, inventory.files_of(name)))
 
 
 def with_companions(

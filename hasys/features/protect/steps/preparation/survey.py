@@ -50,7 +50,7 @@ from hasys.util.files import read_or_empty
 from hasys.v1 import objects_pb2 as pb
 
 _PATH_KINDS = ("file", "directory", "program", "library")
-_CRON_FILE = re.compile(r"/etc/cron\.\w+/[^./][^/]*")
+CRON_FILE = re.compile(r"/etc/cron\.\w+/[^./][^/]*")
 _LOCALE_PACKAGE = re.compile(r"locales(-all)?|glibc-(langpack-\w+|all-langpacks)")
 _LANGUAGE_TREES = {
     "python": ("/usr/local/lib*/python3*/*-packages",),
@@ -296,7 +296,7 @@ def _describe_software(
 
 def _list_cron_files(inventory: Inventory, name: str) -> tuple[str, ...]:
     generated = [path] if os.path.exists(path := f"/etc/cron.d/{name}") else []  # By the package's script, with ucf.
-    return tuple(dict.fromkeys((*filter(_CRON_FILE.fullmatch, inventory.files_of(name)), *generated)))
+    return tuple(dict.fromkeys((*filter(CRON_FILE.fullmatch, inventory.files_of(name)), *generated)))
 
 
 def _describe_accounts(files: FileSurvey, needs: Needs, names: _Names, passwords: list[str]) -> tuple[Account, ...]:

@@ -43,3 +43,25 @@ def test_additions_are_new_modules_tools_of_the_same_hour_and_what_is_known_to_d
 @pytest.mark.parametrize("differing", [[], ["libold"]])
 def test_package_brings_the_dependencies_that_came_with_it_or_differ(differing: list[str]) -> None:
     assert set(with_companions(INVENTORY, ["php-gd"], differing, PROTECTED)) == {"php-gd", "libgd", *differing}
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/lib/systemd/system/helper.service",
+        "/lib/systemd/system/helper.timer",
+        "/lib/systemd/system/helper.socket",
+        "/etc/cron.d/helper",
+    ],
+)
+@pytest.mark.parametrize("owner", ["tool", "old-helper", "runtime"])
+def test_package_is_left_out_if_it_could_start_something_new(path: str, owner: str) -> None:
+    packages = [
+        Package("tool", "1", depends=(("old-helper",), ("runtime",)), installed_at=RELEASED),
+        Package("old-helper", "1", installed_at=DAY),
+        Package("shop", "1", depends=(("runtime",),), installed_at=DAY),
+        Package("runtime", "1", installed_at=DAY),
+    ]
+    software = Software(used=("shop",), unrelated=("tool", "old-helper"))
+    additions = find_additions(Inventory(packages, {owner: [path]}), software, [], PROTECTED, RELEASED)
+    assert additions == ["tool"] * (owner == "runtime")  # The group needs that, so each Standby has it.
