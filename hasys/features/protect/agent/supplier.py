@@ -84,11 +84,11 @@ class ReleaseSupplier:
         return group in self._unobserved or ((copy := self._copies.get(group)) is not None and copy.is_unfinished)
 
     async def install(self, group: str, needed: Mapping[str, str]) -> str:
-        problem = (await self._run_job(Request(INSTALL, group, self.has(group, needed), needed))).problem
+        outcome = await self._run_job(Request(INSTALL, group, self.has(group, needed), needed))
         if self.is_unfinished(group):
-            return self._explain_failure(INSTALL, group, problem)
-        if problem:
-            self._report("PackageUpdateFailed", group, self._explain_failure(INSTALL, group, problem))
+            return self._explain_failure(INSTALL, group, outcome)
+        if outcome.problem:
+            self._report("PackageUpdateFailed", group, self._explain_failure(INSTALL, group, outcome))
         return ""
 
     async def resume(self) -> None:
@@ -147,8 +147,8 @@ class ReleaseSupplier:
         return (DISCARD, None) if name in self._copies else ("", None)
 
     async def _carry_out(self, group: str, task: _Task) -> None:
-        problem = (await self._run_job(Request(task.action, group, may_install=False))).problem
-        now, task.is_running = anyio.current_time(), False
+        outcome = await self._run_job(Request(task.action, group, may_install=False))
+        now, problem, task.is_running = anyio.current_time(), outcome.problem, False
         # A job that has succeeded is still due if it saw an older status.
         task.due, task.pause = now + task.pause, min(task.pause * 1.5, MAX_RETRY_SECONDS)
         if not problem:
@@ -159,7 +159,7 @@ class ReleaseSupplier:
         is_lasting = task.action == INSTALL or now - task.since > QUIET_FAILURE_SECONDS
         if is_lasting and task.action != DISCARD and not task.has_warned:
             task.has_warned = True
-            self._report("PackageUpdateFailed", group, self._explain_failure(task.action, group, problem))
+            self._report("PackageUpdateFailed", group, self._explain_failure(task.action, group, outcome))
 
     async def _run_job(self, request: Request) -> Outcome:
         installs = {request.group} if request.action == INSTALL else set()
@@ -179,7 +179,8 @@ class ReleaseSupplier:
             self._report(reason, request.group, join_texts("; ", outcome.changes))
         return outcome
 
-    def _explain_failure(self, action: str, group: str, problem: str) -> str:
+    def _explain_failure(self, action: str, group: str, outcome: Outcome) -> str:
+        problem = outcome.problem
         if action != INSTALL:
             return msg(
                 "release_copy.not_copied",
@@ -189,6 +190,8 @@ class ReleaseSupplier:
                 group=group,
             )
         if not self.is_unfinished(group):
+            if outcome.changes:  # The release is installed, but not all of its packages are.
+                return problem
             return msg(
                 "release_copy.not_installed", "cannot install the copy of the new release: {error}", error=problem
             )

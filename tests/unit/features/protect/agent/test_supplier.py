@@ -42,7 +42,7 @@ class Node(ReleaseSupplier):
         self.group = pb.Group(metadata=pb.Metadata(name="app", uid="1"))
         self.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
         self.group.status.assignment.node, self.group.status.phase = "n1", "Running"
-        reporter = SimpleNamespace(record_event=lambda reason, *_: self.events.append(reason))
+        reporter = self.reporter = SimpleNamespace(record_event=lambda reason, *_: self.events.append(reason))
         config = SimpleNamespace(data_dir=Path("/data"))
         agent = SimpleNamespace(cache=self.cache, node=name, reporter=reporter, tasks=tasks, config=config)
         self.listeners = agent.cache_listeners = []
@@ -282,3 +282,16 @@ async def test_copy_begins_as_soon_as_the_comparison_shows_a_release(
         node.compare("2.0", "1.0")
         await anyio.sleep(1)
         assert node.actions == [action]
+
+
+async def test_lacking_packages_are_not_reported_as_a_failure_of_the_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run_job(*_: object) -> Outcome:
+        return Outcome(("installed shop.service 2.0",), "packages are lacking")
+
+    async with running("n2", monkeypatch) as node:
+        await anyio.sleep(60)
+        causes = dict[str, str]()
+        node.reporter.record_event = lambda reason, *details: causes.update({reason: details[-1]})
+        monkeypatch.setattr(requests, "run_job", run_job)
+        assert not await node.install("app", NEEDED)
+        assert causes["PackageUpdateFailed"] == "packages are lacking"
