@@ -228,3 +228,17 @@ def test_package_is_not_added_if_the_standby_has_it_or_may_lack_it(
         facts = {"n1": pb.Fact(attributes={"version": "1"}), "n2": pb.Fact(attributes={"version": "0.9"})}
         node.group.status.comparison.differences.add(key="package:converter", nodes=facts)
     assert node.offer() == ([], ())
+
+
+@pytest.mark.parametrize(
+    ("state", "uptime", "is_offered"), [("active", 2.0, True), ("active", 0.1, False), ("failed", 2.0, False)]
+)
+def test_unit_that_crashes_during_an_installation_does_not_hasten_the_offer(
+    state: str, uptime: float, is_offered: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    properties = {"ActiveState": state, "ActiveEnterTimestampMonotonic": str(int((100 - uptime) * 1e6))}
+    monkeypatch.setattr(release_job, "time", SimpleNamespace(monotonic=lambda: 100.0))
+    monkeypatch.setattr(release_job, "measure_age", lambda _: 3e9)
+    monkeypatch.setattr(release_job.systemd, "show", lambda *_: properties)
+    with nullcontext() if is_offered else pytest.raises(Refused, match="has changed"):
+        assert release_job._has_run(Blueprint(Needs("web", "n1", units=("shop.service",))), 1, "/opt/shop/main.js")

@@ -300,11 +300,14 @@ def _find_last_change(blueprint: Blueprint) -> tuple[int, str]:
 def _has_run(blueprint: Blueprint, changed_ns: int, path: str) -> bool:
     """Return whether a unit has been started since the code last changed. Refuse code that is still changing."""
     age, now = measure_age(changed_ns) / 1e9, time.monotonic()
-    starts = (int(systemd.show(unit, _STARTED)[_STARTED] or 0) / 1e6 for unit in blueprint.needs.units)
-    has_run = any(start and now - start < age for start in starts)
-    if age < (STARTED_QUIET_SECONDS if has_run else QUIET_SECONDS):
+    units = (systemd.show(unit, _STARTED, "ActiveState") for unit in blueprint.needs.units)
+    starts = ((int(unit[_STARTED] or 0) / 1e6, unit["ActiveState"]) for unit in units)
+    started = [(now - start, state) for start, state in starts if start and now - start < age]
+    # A unit that crashes on half of a release is started again too, so only a start that has lasted ends the wait.
+    has_lasted = any(state == "active" and uptime >= STARTED_QUIET_SECONDS for uptime, state in started)
+    if age < QUIET_SECONDS and not has_lasted:
         raise Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=path))
-    return has_run
+    return bool(started)
 
 
 def _name_programs(lag: Lag) -> list[str]:
