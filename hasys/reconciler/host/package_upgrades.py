@@ -63,11 +63,12 @@ class PackageUpgrade:
                 systemd.control("daemon-reload", timeout=RELOAD_TIMEOUT_SECONDS)
 
     def _block_standby_units(self) -> None:
-        """Block the units that this node could run for a group but has not started."""
+        """Block the units that this node could run for a group but has not started. Its stop blocks any other one."""
         if not systemd.is_running():
             return
         records, needs_reload = RuntimeRecords(self._config.run_dir / "resources"), False
         for unit, resources in self._units().items():
+            needs_reload |= start_blocker.prepare(systemd.RUNTIME_DIR, unit, self._config.instance)
             if not any(records.read(*resource) for resource in resources):
                 needs_reload |= start_blocker.block(systemd.RUNTIME_DIR, unit, self._config.instance)
                 if any(records.read(*resource) for resource in resources):  # A failover came in between.

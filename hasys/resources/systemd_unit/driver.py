@@ -520,6 +520,7 @@ class SystemdService(Service):
         if self._systemctl.availability_error():
             self.paths.delete_record()
             return error
+        start_blocker.block_if_prepared(self._systemctl.runtime_dir, self._unit)
         try:
             error = await self._stop_via_systemd(force=force)
         except TemporaryError as e:
@@ -535,6 +536,8 @@ class SystemdService(Service):
             )
         self._allow_start()
         self.paths.delete_record()
+        # A package hook that has run during the stop has found the record, and left the unit startable.
+        start_blocker.block_if_prepared(self._systemctl.runtime_dir, self._unit)
         return error
 
     def _allow_start(self) -> None:

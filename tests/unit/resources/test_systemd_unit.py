@@ -20,6 +20,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.deadline import DiskProbe
 from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, Supervision, TemporaryError
+from hasys.resources.systemd_unit import start_blocker
 from hasys.resources.systemd_unit.driver import create_systemd_unit_driver
 from hasys.resources.systemd_unit.drop_in_removal import START_LINK
 from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS
@@ -189,6 +190,22 @@ async def test_permit_is_requested_again_once_cgroup_of_unit_is_known(tmp_path: 
         target = CgroupTarget(str(harness.systemd.cgroups / "db.slice" / UNIT))
         assert harness.permit_requests[-1] == (target,)
         assert harness.systemd.log == ["daemon-reload", f"reset-failed -- {UNIT}", f"start -- {UNIT}"]
+
+
+@pytest.mark.parametrize("hook", ["never", "before the stop", "during the stop"])
+async def test_stop_blocks_the_unit_while_a_package_manager_runs(tmp_path: Path, hook: str) -> None:
+    async with running(tmp_path) as harness:
+        systemd = harness.systemd
+    marker, systemd.latency = systemd.drop_in.with_name("hasys.upgrade"), 1.0
+    if hook == "before the stop":
+        start_blocker.prepare(systemd.runtime_dir, UNIT, "n1")
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(lambda: harness.driver.stop(force=False))
+        await anyio.wait_all_tasks_blocked()
+        assert marker.exists() == (hook == "before the stop")
+        if hook == "during the stop":
+            start_blocker.prepare(systemd.runtime_dir, UNIT, "n1")
+    assert marker.exists() == (hook != "never")
 
 
 async def test_unit_starts_without_a_restart_while_systemd_is_slow(tmp_path: Path) -> None:
