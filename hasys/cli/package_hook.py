@@ -18,6 +18,7 @@ from hasys.model.errors import HasysError
 from hasys.node.installation.package_hook_files import hook_command
 from hasys.reconciler.host.package_upgrades import PackageUpgrade
 from hasys.reconciler.upgrades.hook import VersionHook
+from hasys.resources.systemd_unit.upgrades.packages import uses_dpkg
 from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
 from hasys.util.package_holds import find_frontend
 
@@ -45,15 +46,19 @@ def _begin(config: NodeConfig, pids: list[int], incoming: list[str]) -> None:
     versions.warn_of_network(incoming)
     if pids and os.environ.get(_ACTION_VARIABLE) == "configure":
         versions.wrap_scripts(pids[0], lambda name: hook_command(config, f"configured --package {name}"), _translate)
+    elif pids and os.environ.get(_ACTION_VARIABLE) == "install":
+        versions.allow_starts(pids[0], hook_command(config, "announce"))
 
 
 def _end(config: NodeConfig, pids: list[int], *, is_frontend: bool) -> None:
     try:
-        if Wrappers(config.run_dir).close(pids) and not is_frontend:
+        wrappers = Wrappers(config.run_dir)
+        could_start = wrappers.are_starters_in_path()
+        if wrappers.close(pids) and not is_frontend:
             versions = VersionHook(config, _print)
             versions.observe(begins_run=False)
             if os.environ.get(_ACTION_VARIABLE) == "install":
-                versions.advise_on_unwrapped()
+                versions.advise_on_unwrapped(could_start=could_start)
     finally:
         PackageUpgrade(config, _print).end(pids)
 
@@ -76,6 +81,8 @@ def main() -> int:
             _begin(config, pids, args.incoming)
         elif args.action == "end":
             _end(config, pids, is_frontend=args.frontend)
+        elif args.action == "announce" and uses_dpkg():  # Unlike dnf, it has unpacked the new versions by now.
+            VersionHook(config, _print).observe(begins_run=False)
         elif args.action == "announce":
             VersionHook(config, _print).announce(dict(file.split("=", 1) for file in args.file))
         else:

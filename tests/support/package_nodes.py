@@ -73,7 +73,9 @@ class Node:
         file = cluster_dir / name / "node.yaml"
         file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"runDir": str(self.root / "run")}))
         self.config = load(file)
-        self._mounts = {path: self.root / path[1:] for path in ("/var/lib/dpkg", "/etc/dpkg", "/etc/apt", "/var/log")}
+        private = ("/var/lib/dpkg", "/etc/dpkg", "/etc/apt", "/var/log", "/usr/local/sbin")
+        self._mounts = {path: self.root / path[1:] for path in private}
+        (self.root / "usr/local/sbin").mkdir(parents=True)
         directories = "run bin lists/partial cache/archives/partial var/log/apt var/lib/dpkg/info var/lib/dpkg/updates"
         for directory in (*directories.split(), "etc/apt/preferences.d", "etc/apt/apt.conf.d", "etc/dpkg/dpkg.cfg.d"):
             (self.root / directory).mkdir(parents=True)
@@ -115,7 +117,7 @@ class Node:
             "mount -t tmpfs none /run",
             "[ ! -e /usr/sbin/policy-rc.d ] || mount --bind /bin/true /usr/sbin/policy-rc.d",
         ]
-        script = "\n".join(("set -e", *setup, f"PATH={self.root}/bin:$PATH:/usr/sbin:/sbin", command))
+        script = "\n".join(("set -e", *setup, f"PATH={self.root}/bin:/usr/local/sbin:$PATH:/usr/sbin:/sbin", command))
         result = subprocess.run(
             ["unshare", "--mount", "sh", "-c", script],
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,

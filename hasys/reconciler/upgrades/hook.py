@@ -99,12 +99,25 @@ class VersionHook:
                 wrapper = wrappers.write_without_data(script, mount_points, hidden, translate(note))
             wrappers.cover(script, wrapper)
 
-    def advise_on_unwrapped(self) -> None:
+    def allow_starts(self, pid: int, on_start: str) -> None:
+        """Let the scripts of this ``dpkg -i`` start the units of the groups that run here.
+
+        It unpacks every package before it configures one, so the command ``on_start`` can record all new versions
+        before a database comes back for their migrations.
+        """
+        if units := [unit for units in self._started.values() for unit in units]:
+            wrappers = Wrappers(self._config.run_dir)
+            wrappers.open(pid, units, on_start)
+            wrappers.link_starters()
+
+    def advise_on_unwrapped(self, *, could_start: bool) -> None:
         """``dpkg -i`` unpacks and configures in one run, so the hook had no script to wrap.
 
-        On a Standby, a script then lacks the data. On the Active, it cannot start a database that the run has stopped.
+        On a Standby, a script then lacks the data. On the Active, it lacks nothing if it ``could_start`` the units.
         """
         for name in self._list_unfinished():
+            if could_start and any(self._started[scope.name] for scope in self._find_scopes(name)):
+                continue
             self._on_message(
                 msg(
                     "package_hook.configure_again",

@@ -136,9 +136,8 @@ def test_takeover_without_a_repository_installs_the_copy_of_the_package(images: 
         )
         ledger.protect("ledger mariadb")
         ledger.publish("2 mariadb-server", "n1")
-        failed = office.sh("n1", "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/updates/*.deb", check=False)
-        assert has_message(" ".join(failed.output.split()), "package_hook.configure_again")
-        office.sh("n1", "DEBIAN_FRONTEND=noninteractive dpkg --configure -a")
+        office.sh("n1", "cd /srv/updates; DEBIAN_FRONTEND=noninteractive dpkg -i mariadb-server.deb ledger.deb")
+        office.sh("n1", "! systemctl is-enabled mariadb ledger && ! ls /usr/local/sbin | grep invoke")
         ledger.check("n1", 2)
         office.wait_success("n1", "hasys events -o json | grep 'has a copy.*ledger 2'")
         assert ledger.version("n2") == "1"

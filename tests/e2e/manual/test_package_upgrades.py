@@ -27,6 +27,7 @@ dpkg-deb -Znone -b tree /tmp/server.deb
 PAUSE = "touch /run/paused; timeout 200 sh -c 'until [ -e /run/continue ]; do sleep 0.1; done'"
 NEEDRESTART = "systemctl restart mariadb && systemctl restart mariadb && touch /run/restarted"
 APT = "DEBIAN_FRONTEND=noninteractive apt-get -y -o Dpkg::Options::=--force-confold install /tmp/server.deb"
+DPKG = "DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i /tmp/server.deb"
 
 
 @pytest.fixture(scope="module")
@@ -68,17 +69,18 @@ def _count_events(servers: Servers, *reasons: str) -> int:
 def _assert_clean(servers: Servers, name: str) -> None:
     """Check that dpkg has finished its work, and that nothing of the hook is left."""
     assert servers[name].run("dpkg --audit").output.strip() == ""
+    servers[name].run("! ls /usr/local/sbin | grep invoke")
     leftovers = (
         "grep scratch /proc/self/mountinfo; find /run/systemd/system /run/hasys/*/package-holds/ -name '*upgrade*'"
     )
     assert servers[name].run(f"{leftovers} -o -name '[0-9]*-[0-9]*'").output.strip() == ""
 
 
-def _start_paused_upgrade(servers: Servers, name: str, build: int, first: str = "true") -> None:
-    """Start apt as the unit ``upgrade``, and return once the package's postinst waits for /run/continue."""
+def _start_paused_upgrade(servers: Servers, name: str, build: float, first: str = "true", command: str = APT) -> None:
+    """Start the command as the unit ``upgrade``, and return once the package's postinst waits for /run/continue."""
     line = f"[ -e /run/paused ] || {{ {first}; {PAUSE}; }}"  # debconf runs the script again from its beginning.
     servers[name].run(f'rm -f /run/paused /run/continue; sh repack {build} "{line}"')
-    servers[name].run(f"systemd-run --collect --unit upgrade sh -c '{APT} >/root/apt.log 2>&1'")
+    servers[name].run(f"systemd-run --collect --unit upgrade sh -c '{command} >/root/apt.log 2>&1'")
     servers.wait_success(name, "test -e /run/paused")
 
 
@@ -125,10 +127,23 @@ def test_active_upgrade_is_not_disturbed(servers: Servers) -> None:
     assert (_roles(servers)[0], _count_events(servers, *reactions)) == (active, before)
 
 
+@pytest.mark.parametrize(("build", "command"), [(3.1, APT), (3.2, DPKG)], ids=["apt", "dpkg"])
+def test_script_cannot_start_the_unit_of_a_group_that_has_left(servers: Servers, build: float, command: str) -> None:
+    (active, standby), rows = _roles(servers), _add_row(servers, "n1")
+    servers[standby].run(f"sh repack {build} true && {APT}")
+    _start_paused_upgrade(servers, active, build, command=command)
+    servers[active].run(f"hasys switchover db --to {standby}")
+    count_starts = "journalctl -u mariadb | grep -c 'Starting mariadb.service'"
+    before = servers[active].run(count_starts).output
+    _finish_upgrade(servers, active)
+    assert servers[active].run(count_starts).output == before
+    assert _add_row(servers, "n1") == rows + 1
+
+
 def test_killed_dpkg_leaves_nothing_behind(servers: Servers) -> None:
     (active, standby), rows = _roles(servers), _add_row(servers, "n1")
-    for name in (standby, active):
-        _start_paused_upgrade(servers, name, 4)
+    for name, command in ((standby, APT), (active, APT), (active, DPKG)):
+        _start_paused_upgrade(servers, name, 4, command=command)
         servers[name].run("systemctl kill --signal=KILL upgrade")
         servers.wait_success(name, "! grep scratch /proc/self/mountinfo")
         rows += 1

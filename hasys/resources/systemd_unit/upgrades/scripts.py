@@ -3,6 +3,9 @@
 dpkg has no option for that, so a wrapper is mounted over the script while dpkg configures the package. Its database
 does not change, and nothing is left after a power loss. The wrapper runs a copy of the script, next to links to the
 package's other control files, where debconf looks for them.
+
+``dpkg -i`` replaces a script and runs it without calling a hook in between, so such a script cannot be wrapped. It
+finds the wrappers of Debian's helpers through links in its ``PATH`` instead.
 """
 
 from __future__ import annotations
@@ -24,11 +27,14 @@ KILL_DELAY_SECONDS = 5
 """The time between SIGTERM and SIGKILL for a script that has reached that limit."""
 _TIMEOUT_SECONDS = 10.0
 _STARTERS = ("deb-systemd-invoke", "invoke-rc.d")
+_LINK_DIRECTORY = Path("/usr/local/sbin")
+"""It comes first in root's ``PATH``. A mount over a helper would keep dpkg from upgrading that helper."""
 _SYSTEMCTL = """\
 case " $* " in *" is-enabled "*)
   for unit; do :; done
   for own in {units}; do
     [ "$own" = "$unit" ] || [ "$own" = "$unit.service" ] || continue
+    {on_start}
     case " $* " in *" --quiet "*) ;; *) echo enabled ;; esac
     exit 0
   done ;;
@@ -96,21 +102,33 @@ class Wrappers:
     def is_open(self) -> bool:
         return self._directory.exists()
 
-    def open(self, pid: int, started_units: Collection[str]) -> None:
-        """Begin a set of wrappers for a process. Scripts that run with the data can start these units."""
+    def open(self, pid: int, started_units: Collection[str], on_start: str = "") -> None:
+        """Begin a set of wrappers for a process. Scripts that run with the data can start these units.
+
+        The shell command ``on_start`` runs before a helper starts one of them.
+        """
         self._directory.mkdir(exist_ok=True)
         # /run is usually mounted with noexec.
         commands.run(["mount", "-t", "tmpfs", "-o", "mode=755", "hasys", self._directory], timeout=_TIMEOUT_SECONDS)
         replace_file(self._directory / "owner", str(pid).encode(), durable=False)
         (self._directory / "layers").mkdir()
         if systemctl := shutil.which(systemd.command_line()[0]):
-            self._write(
-                "enabled/systemctl", _SYSTEMCTL.format(units=_words(started_units), program=_words([systemctl]))
-            )
+            text = _SYSTEMCTL.format(units=_words(started_units), program=_words([systemctl]), on_start=on_start)
+            self._write("enabled/systemctl", text)
         # Only the helpers get that answer. A script that got it might enable the unit.
         path = _words([self._directory / "enabled"])
         for program in filter(None, map(shutil.which, _STARTERS)):
             self._write(f"starters/{Path(program).name}", f'PATH={path}:$PATH exec {_words([program])} "$@"\n')
+
+    def link_starters(self) -> None:
+        """Let scripts without a wrapper start the units too. After a power loss, the links lead nowhere."""
+        for starter in self._directory.glob("starters/*"):
+            with suppress(OSError):  # The directory may be read-only, or have the administrator's own helper.
+                (_LINK_DIRECTORY / starter.name).symlink_to(starter)
+
+    def are_starters_in_path(self) -> bool:
+        """Return whether a script with the ``PATH`` of this process finds the links instead of the helpers."""
+        return all(self._is_own_link(Path(program)) for program in filter(None, map(shutil.which, _STARTERS)))
 
     def write_with_data(self, script: Path, previous: str, on_success: str = "") -> Path:
         """Return a wrapper that migrates the data from the version ``previous``, by default that which dpkg names."""
@@ -150,16 +168,25 @@ class Wrappers:
 
     def close(self, pids: Collection[int] = ()) -> bool:
         """Remove the wrappers if their process is one of these or has exited, and return whether none is left."""
-        if not self.is_open():
-            return True
         owner = read_or_empty(self._directory / "owner").decode()
         if owner and int(owner) not in pids and os.path.exists(f"/proc/{owner}"):
             return False  # dpkg runs its hooks before it finds that another one has the lock.
+        for link in filter(self._is_own_link, (_LINK_DIRECTORY / name for name in _STARTERS)):
+            with suppress(OSError):  # A link that stays leads nowhere.
+                link.unlink()
+        if not self.is_open():
+            return True
         for path in (*(link.readlink() for link in self._directory.glob("*.covered")), self._directory):
             commands.run(["umount", "--lazy", path], timeout=_TIMEOUT_SECONDS, check=False)
         with suppress(FileNotFoundError):
             self._directory.rmdir()
         return True
+
+    def _is_own_link(self, path: Path) -> bool:
+        try:
+            return path.readlink().is_relative_to(self._directory)
+        except OSError:
+            return False
 
     def _copy(self, script: Path) -> Path:
         directory = self._directory / "info"

@@ -23,6 +23,7 @@ from tests.support.package_nodes import Node, Site
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("apt-get"), reason="it needs root and apt")
 
 OLD = {"ledger": "1.0-1"}
+START = "deb-systemd-invoke start ledger.service"
 
 
 @pytest.fixture
@@ -49,6 +50,10 @@ def take_over(old: Node, new: Node) -> str:
     return new.request(MIGRATE).problem
 
 
+def list_links(node: Node) -> list[str]:
+    return os.listdir(node.root / "usr/local/sbin")
+
+
 def test_script_of_standby_waits_for_the_data_and_runs_once(site: Site, nodes: tuple[Node, Node]) -> None:
     n1, n2 = nodes
     site.publish("2.0-1", f'[ "$(readlink /proc/self/ns/net)" = "{os.readlink("/proc/self/ns/net")}" ]')
@@ -67,6 +72,41 @@ def test_active_starts_its_disabled_unit_and_old_standby_catches_up(site: Site, 
     n2.sh("apt-mark hold ledger")
     assert take_over(n1, n2) == ""
     assert (n2.package, site.migrations) == ("1.0-2 hold ok installed", ["1.0-1"])
+
+
+def test_dpkg_install_starts_the_disabled_unit_only_on_the_active(site: Site, nodes: tuple[Node, Node]) -> None:
+    archive = site.publish("2.0-1", f"{START}; ! systemctl is-enabled ledger.service || exit 1")
+    for node in nodes:
+        node.sh(f"dpkg -i {archive}; ! grep package-scripts /proc/self/mountinfo")
+        assert list_links(node) == []
+    assert [(node.root / "started").exists() for node in nodes] == [True, False]
+
+
+def test_dpkg_install_records_the_version_before_the_unit_starts(site: Site, nodes: tuple[Node, Node]) -> None:
+    """Each command has its own mounts, so the end of one is like a power loss."""
+    n1, n2 = nodes
+    n1.sh(f"dpkg -i {site.publish('2.0-1', f'{START}; kill -KILL $PPID; exit')}", check=False)
+    assert has_message(n2.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+    n1.stop_unit()
+    (n1.root / "started").unlink()
+    n1.sh(START)
+    assert not (n1.root / "started").exists()
+    n1.sh("dpkg --triggers-only --pending")
+    assert list_links(n1) == []
+
+
+def test_dpkg_install_keeps_a_helper_of_the_administrator(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, _ = nodes
+    (helper := n1.root / "usr/local/sbin/deb-systemd-invoke").symlink_to("/bin/false")
+    output = n1.sh(f"dpkg -i {site.publish('2.0-1', START)}", check=False)
+    assert has_message(output, "package_hook.configure_again")
+    assert (list_links(n1), helper.readlink()) == ([helper.name], Path("/bin/false"))
+
+
+def test_dpkg_install_advises_a_second_run_only_where_it_can_help(site: Site, nodes: tuple[Node, Node]) -> None:
+    archive = site.publish("2.0-1", "false")
+    outputs = [node.sh(f"dpkg -i {archive}", check=False) for node in nodes]
+    assert [has_message(output, "package_hook.configure_again") for output in outputs] == [False, True]
 
 
 def test_revision_with_the_same_scripts_does_not_delay_a_failover(site: Site, nodes: tuple[Node, Node]) -> None:
