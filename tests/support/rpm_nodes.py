@@ -6,6 +6,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLayers
 from hasys.node.installation.package_hook_files import render_dnf_plugin
 from hasys.reconciler.upgrades.requests import ADMIT, MIGRATE
@@ -22,6 +24,7 @@ Summary: a test
 License: MIT
 BuildArch: noarch
 Provides: /bin/sh /bin/bash
+{fields}
 %description
 a test
 %install
@@ -36,7 +39,7 @@ echo migrated >>{data}/log
 
 
 class RpmSite(Site):
-    def publish(self, version: str, script: str = "") -> Path:
+    def publish(self, version: str, script: str = "", fields: str = "") -> Path:
         """Add a version of ``ledger`` to the repository. Its %post migrates the data, and ends with the script."""
         epoch, _, rest = version.rpartition(":")
         upstream, release = rest.split("-")
@@ -48,12 +51,23 @@ class RpmSite(Site):
                 release=release,
                 data=self.mount_point,
                 script=script,
+                fields=fields,
             )
         )
+        self._build(spec)
+        return self.repository / f"noarch/ledger-{rest}.noarch.rpm"
+
+    def publish_other(self, name: str, version: int, fields: str = "") -> Path:
+        """Add an empty package to the repository."""
+        head = f"Name: {name}\nVersion: {version}\nRelease: 1\nSummary: a test\nLicense: MIT\nBuildArch: noarch\n"
+        (spec := self.directory / "other.spec").write_text(f"{head}{fields}\n%description\n%files\n")
+        self._build(spec)
+        return self.repository / f"noarch/{name}-{version}-1.noarch.rpm"
+
+    def _build(self, spec: Path) -> None:
         macros = (f"_topdir {self.directory}/build", f"_dbpath {self.directory}/build/db", f"_rpmdir {self.repository}")
         subprocess.run(["rpmbuild", "--quiet", "-bb", *(f"--define={macro}" for macro in macros), spec], check=True)
         self._index()
-        return self.repository / f"noarch/ledger-{rest}.noarch.rpm"
 
     def withdraw(self) -> None:
         shutil.rmtree(self.repository / "noarch")
@@ -118,3 +132,22 @@ class RpmNode(Node):
             return problem
         self.start_unit()
         return self.request(MIGRATE).problem
+
+
+Nodes = tuple[RpmNode, RpmNode]
+ONCE = ["migrated"]
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> RpmSite:
+    return RpmSite(tmp_path)
+
+
+@pytest.fixture
+def nodes(site: RpmSite, cluster_dir: Path) -> Nodes:
+    """Return the Active and the Standby. Both got version 1.0-1 before hasys was installed."""
+    archive, (n1, n2) = site.publish("1.0-1"), (RpmNode(site, cluster_dir, name) for name in ("n1", "n2"))
+    for node in (n1, n2):
+        node.sh(f"rpm --install --justdb {archive}")
+    assert n1.take_over(n2) == ""
+    return n1, n2

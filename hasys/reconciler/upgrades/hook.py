@@ -11,6 +11,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.package_versions import compare_versions
 from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.upgrades import rpm_files
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.systemd_unit.upgrades import packages
 from hasys.resources.systemd_unit.upgrades.scope import Scope, list_scopes
@@ -42,6 +43,8 @@ class VersionHook:
                 if is_alone:  # Otherwise the announcement may be that of another dnf, which is still at work.
                     tracker.retract(has_data=has_data)
                 tracker.observe(self._packages[scope.name], has_data=has_data, begins_run=begins_run)
+        if is_alone:
+            rpm_files.prune(self._config.data_dir, self._scopes, self._packages)
 
     def warn_of_network(self, incoming: Collection[str]) -> None:
         """Warn before dnf asks for confirmation. The scriptlets are unknown until it has downloaded the packages."""
@@ -60,11 +63,27 @@ class VersionHook:
                 )
 
     def announce(self, files: Mapping[str, str]) -> None:
-        """Record the versions of these RPM files, by package. Unlike dpkg, rpm runs their scripts without a pause."""
+        """Record the versions of these RPM files, by package, and keep the files for the other nodes.
+
+        Unlike dpkg, rpm runs their scripts without a pause.
+        """
         for scope in self._scopes:
             if self._started[scope.name] and (names := files.keys() & self._packages[scope.name]):
                 with self._tracking(scope) as tracker:
                     tracker.announce({name: packages.read_file(files[name]) for name in names})
+        for scope in self._scopes:  # This may take long, so it comes last. A Standby may be the next Active.
+            try:
+                rpm_files.KeptFiles(self._config.data_dir, scope.group).keep(files, self._packages[scope.name])
+            except (HasysError, OSError) as error:
+                self._on_message(
+                    msg(
+                        "package_hook.files_not_kept",
+                        "cannot keep the RPM files for the other nodes of {group} ({error}); if no repository has "
+                        "them, install them there before the next failover",
+                        group=scope.name,
+                        error=error,
+                    )
+                )
 
     def finish(self, name: str) -> None:
         """Record that the script of a package has succeeded. dpkg may go on for minutes before it ends its run."""

@@ -15,7 +15,7 @@ from hasys.comparison.packages import Package
 from hasys.comparison.pins import APT_PREFERENCES, SEPARATOR, describe_pins
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
-from hasys.reconciler.upgrades import dnf
+from hasys.reconciler.upgrades import dnf, rpm_files
 from hasys.resources.systemd_unit.upgrades import notes, packages
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.scripts import TIME_LIMIT_VARIABLE, shield_data
@@ -45,6 +45,7 @@ _DNF = (
     "dnf", "--assumeyes", "--setopt=*.skip_if_unavailable=True", "--setopt=*.timeout=15", "--setopt=retries=1",
     dnf.NO_WAIT,
 )  # fmt: skip
+_UNLOCK = "--disableplugin=versionlock"
 _OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up 2>/dev/null; exec "$@"', "sh")
 """A Standby keeps its mount namespace, in which the hook mounts the scratch layers and a failover removes them."""
 _NAME, _VERSION = re.compile(r"[A-Za-z0-9][\w+.-]*"), re.compile(r"[0-9A-Za-z][\w+.:~^-]*")
@@ -87,17 +88,15 @@ def install(
         return
     lock_seconds = TAKEOVER_LOCK_SECONDS if is_takeover else LOCK_TIMEOUT_SECONDS
     if not packages.uses_dpkg():
-        unlock = ["--disableplugin=versionlock"] * overrides_holds
-        command = [
-            *_DNF,
-            *unlock,
-            "install" if is_new else "downgrade" if is_downgrade else "upgrade",
-            *_select(versions),
-        ]
+        unlock = [_UNLOCK] * overrides_holds
+        command = [*_DNF, *unlock, "install" if is_new else "downgrade" if is_downgrade else "upgrade"]
         shielded = scope if is_takeover else None
         limit = dnf.ScriptLimit(TAKEOVER_SCRIPT_SECONDS, ", ".join(versions), shielded.name) if shielded else None
         with suppress(dnf.Locked):
-            _install_with_dnf(command, shielded, dnf.Runner(environment(), lock_seconds, limit))
+            runner = dnf.Runner(environment(), lock_seconds, limit)
+            # These files are the originals, so clients need not wait for a repository.
+            copied = _resolve_rpm_copies(command, versions, copies, runner) if is_takeover and not is_downgrade else []
+            _install_with_dnf([*command, *(copied or _select(versions))], shielded, runner)
         return
     extra = {TIME_LIMIT_VARIABLE: str(TAKEOVER_SCRIPT_SECONDS)} if is_takeover else {}
     command = [*_APT, "install", "--no-remove", *["--allow-change-held-packages"] * overrides_holds]
@@ -116,8 +115,30 @@ def install(
 
 
 def can_install_copies(versions: Mapping[str, str], copies: Path) -> bool:
+    if not packages.uses_dpkg():
+        command, runner = [*_DNF, _UNLOCK, "upgrade"], dnf.Runner(environment(), LOCK_TIMEOUT_SECONDS)
+        if detect_package_manager() != ZYPPER:
+            with suppress(dnf.Locked):
+                return bool(_resolve_rpm_copies(command, versions, copies, runner))
+        return False
     options = ("--simulate", "--no-remove", "--allow-change-held-packages", *_list_sources(copies))
     return _run(*_APT, "install", *options, "--", *_select(versions))
+
+
+def _resolve_rpm_copies(command: list[str], versions: Mapping[str, str], copies: Path, runner: dnf.Runner) -> list[str]:
+    """Return the arguments with which dnf can install these versions from the copies, or none.
+
+    The repositories are enabled only for what the copies lack. dnf checks the signatures of local files if the
+    administrator has set ``localpkg_gpgcheck``.
+    """
+    found, choices = rpm_files.find_copies(versions, copies)
+    others = _select({name: version for name, version in versions.items() if name not in found})
+    for sources in [others] if others else [["--disablerepo=*"], []]:
+        for files in choices:
+            arguments = [*files, *sources, "--best"]  # dnf would otherwise skip what it cannot resolve, and succeed.
+            if runner.run(*command, *arguments, "--refresh", "--downloadonly"):
+                return arguments
+    return []
 
 
 def _list_sources(copies: Path) -> list[str]:

@@ -65,7 +65,7 @@ _BUILD_LEDGER = r"""
 mkdir -p tree/usr/lib/systemd/system tree/var/lib/ledger
 printf '%s\n' '[Service]' 'StateDirectory=ledger' 'ExecStart=/bin/sleep infinity' '[Install]' \
   'WantedBy=multi-user.target' >tree/usr/lib/systemd/system/ledger.service
-for version in 1 2 3; do build ledger $version <<'END'
+for version in 1 2 3 4; do build ledger $version <<'END'
 %description
 x
 %install
@@ -130,6 +130,41 @@ def test_each_scriptlet_migrates_the_data_once(servers: Servers) -> None:
     n1.run("hasys switchover app --to n2 --timeout 2m")
     assert n2.run(show).output.strip() == "2: 1 2"
 
-    n2.run("dnf -y upgrade && sync /var/lib/ledger/migrations")
+    n2.run("dnf -y upgrade ledger-3-1 && sync /var/lib/ledger/migrations")
     n2.power_off()
     assert servers.wait_success("n1", show).strip() == "3: 1 2 3"
+
+
+def test_standby_installs_the_file_that_no_repository_has(servers: Servers) -> None:
+    software = ["dnf", "dnf-plugins-core", "rpm", "createrepo-c"]
+    servers.boot("n1", "n2", software=software, native_directories=["/var/lib/ledger"])
+    n1, n2 = servers["n1"], servers["n2"]
+    for server in (n1, n2):
+        server.run(f"{_LEAVE_DEBIAN} rm /usr/lib/python3/dist-packages/dnf-plugins/local.py")
+    n1.run(f"{_BUILD_BASE}{_BUILD_LEDGER} mv /srv/rpms/*/ledger-[234]-* .; createrepo_c --quiet /srv/rpms")
+    n1.run(f"scp -qr /srv/rpms {ADDRESSES['n2']}:/srv")
+    for server in (n1, n2):
+        server.run("rpm --install --justdb /srv/rpms/*/filesystem-* && dnf -y install ledger-1-1")
+    n1.run("systemctl enable --now ledger")
+    servers.create_cluster(profile="wan")
+    n1.run("hasys protect ledger --address 192.0.2.120/24 --group app --proof none --yes")
+    servers.wait_redundant("app")
+    show = "systemctl -q is-active ledger && rpm -q --qf '%{VERSION}: ' ledger && xargs </var/lib/ledger/migrations"
+
+    n1.run("dnf -y upgrade ./ledger-2-* && rm ledger-2-*")
+    servers.wait_success("n1", "hasys events | grep 'ReleaseCopied.*ledger 2-1'")
+    n1.run("hasys doctor diff app --fix --yes")
+    n2.run("rpm --query ledger-2-1")
+    servers.wait_redundant("app")
+
+    n1.run("rpm --upgrade ledger-3-*")  # There is no hook, so the administrator must bring the file.
+    servers.wait_success("n1", "hasys status app | grep -i 'not redundant'")
+    servers.wait_success("n1", "hasys doctor diff app --fix --yes 2>&1 | grep -F 'dnf install ./FILE.rpm'")
+    n1.run(f"scp -q ledger-3-* {ADDRESSES['n2']}:")
+    n2.run("dnf -y install ./ledger-3-*")
+    servers.wait_redundant("app")
+
+    n1.run("dnf -y upgrade ./ledger-4-* && rm ledger-4-* && sync /var/lib/ledger/migrations")
+    servers.wait_success("n1", "hasys events | grep 'ReleaseCopied.*ledger 4-1'")
+    n1.power_off()
+    assert servers.wait_success("n2", show).strip() == "4: 1 2 3 4"

@@ -10,6 +10,7 @@ import pytest
 from hasys.features.protect.steps.preparation import dnf, inventory
 from hasys.features.protect.steps.preparation.blueprint import Software
 from hasys.features.protect.steps.preparation.package_choice import choose_packages, select_changes
+from hasys.resources.systemd_unit.upgrades import packages
 from tests.support.messages import has_message
 
 pytestmark = [
@@ -50,12 +51,14 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (tmp_path / program).chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setattr(inventory, "uses_apt", lambda: False)
+    monkeypatch.setattr(packages, "uses_dpkg", lambda: False)
     return tmp_path / "RPMS"
 
 
 def test_standby_gets_the_same_version_and_choices_or_an_obstacle(
     repository: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    copies = repository.with_name("copies")
     monkeypatch.setenv("NODE", "n1")
     run("dnf", "-y", "install", "shop-2:1", "b", "--exclude=unwanted")
     source = inventory.read_inventory()
@@ -64,14 +67,21 @@ def test_standby_gets_the_same_version_and_choices_or_an_obstacle(
 
     monkeypatch.setenv("NODE", "n2")
     changes = select_changes(software, inventory.read_inventory())
-    assert dnf.check(changes, ["shop"]).obstacles == ()
-    assert dnf.install(changes)
+    assert dnf.check(changes, ["shop"], copies).obstacles == ()
+    assert dnf.install(changes, copies)
     versions = {name: package.version for name, package in inventory.read_inventory().packages.items()}
     assert versions == {"shop": "2:1-1", "b": "1-1", "thumbnails": "1-1"}
 
     monkeypatch.setenv("NODE", "n3")
     run("dnf", "-y", "install", "rival")
-    assert "rival" in dnf.check(changes, ["shop"]).obstacles[0]
-    (repository / "noarch/shop-1-1.noarch.rpm").unlink()
+    assert "rival" in dnf.check(changes, ["shop"], copies).obstacles[0]
+    file = (repository / "noarch/shop-1-1.noarch.rpm").rename(repository.with_name("shop-1-1.noarch.rpm"))
     run("createrepo_c", "--quiet", "--no-database", repository)
-    assert has_message(dnf.check(changes, ["shop"]).obstacles[0], "preparation.rpm_unavailable")
+    assert has_message(dnf.check(changes, ["shop"], copies).obstacles[0], "preparation.rpm_unavailable")
+
+    monkeypatch.setenv("NODE", "n4")
+    copies.mkdir()
+    shutil.copy(file, copies)
+    assert dnf.check(changes, ["shop"], copies).obstacles == ()
+    assert dnf.install(changes, copies)
+    assert {name: package.version for name, package in inventory.read_inventory().packages.items()} == versions

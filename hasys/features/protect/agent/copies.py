@@ -16,7 +16,6 @@ from hasys.config.state import records
 from hasys.model.difference_rules import SOFTWARE_KEY, VERSION_KEY
 from hasys.reconciler.upgrades import installer
 from hasys.reconciler.upgrades.follower import find_upgrades
-from hasys.resources.systemd_unit.upgrades.packages import uses_dpkg
 from hasys.util import dataclass_json
 from hasys.v1 import objects_pb2 as pb
 
@@ -59,7 +58,7 @@ def find_lag(group: pb.Group, node: str) -> Lag | None:
     is_versioned = any(item.acceptance or stored[item.key].nodes[node].attributes for item in versions)
     code = (item.key for item in own if item.needs_attention and _names_code(item.key) and not is_versioned)
     unversioned = tuple(key.partition(":")[2] for key in code)
-    packages = find_upgrades(group, node) if uses_dpkg() else {}
+    packages = find_upgrades(group, node)
     facts = [
         (item.key, bool(item.acceptance), name, sorted(stored[item.key].nodes[name].attributes.items()))
         for item in own

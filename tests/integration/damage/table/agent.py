@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import json
+import shutil
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -30,6 +31,7 @@ from hasys.model.two_node_replica_record import LocalRecord
 from hasys.reconciler.cluster import event_outbox, persistent_object_cache
 from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.replicas.postgresql import two_node_record_file
+from hasys.reconciler.upgrades import rpm_files
 from hasys.resources.ocf.leftovers import Leftovers
 from hasys.resources.ocf_promotable import term_note
 from hasys.resources.postgresql import control_data
@@ -55,6 +57,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.integration.damage.places import postgres_cluster
 from tests.support.damage import Damage, Outcome, Specimen, StoredFile, is_refused, outcomes, record_files
 from tests.support.offered_tree import Source
+from tests.support.rpm_nodes import RpmSite
 from tests.support.surveyed_files import write
 
 _REPLICA_RECORD = "data/replica-record.web.db.1.json"
@@ -130,6 +133,25 @@ def _prepare_release_copy(root: Path, *, is_listing: bool) -> Specimen:
             return Outcome.REFUSED
         assert (files.read_blueprint(), files.restrict(source.plan())) == (source.blueprint, source.plan())
         assert anyio.run(files.read, [(f"{root}/program/page.html", 0, 9)]) == [b"new"]
+        return Outcome.UNAFFECTED
+
+    return Specimen(path, None, read)
+
+
+def _prepare_rpm_file(root: Path) -> Specimen:
+    """rpm does not check the obsolete fields at the beginning of a file, and does not use them either."""
+    if not shutil.which("rpmbuild"):
+        pytest.skip("it needs rpmbuild")
+    file, group = RpmSite(root).publish_other("ledger", 2), pb.Group(metadata=pb.Metadata(name="web"))
+    kept, original = rpm_files.KeptFiles(root / "data", group), file.read_bytes()
+    kept.keep({"ledger": str(file)}, ["ledger"])
+    path = root / "data/rpm-files/web" / file.name
+
+    def read() -> Outcome:
+        if not rpm_files.find_copies({"ledger": "2-1"}, path.parent)[0]:
+            return Outcome.REJECTED
+        start = original.index(b"\x8e\xad\xe8\x01", 100)  # The header that follows the signatures.
+        assert path.read_bytes()[start:] == original[start:]
         return Outcome.UNAFFECTED
 
     return Specimen(path, None, read)
@@ -314,6 +336,12 @@ FILES = [
             dict.fromkeys(Damage, Outcome.REFUSED | Outcome.UNAFFECTED),
         )
         for name in ("listing", "*")
+    ),
+    StoredFile(
+        "data/rpm-files/web/*.rpm",
+        ("reconciler/upgrades/rpm_files.py:_store",),
+        _prepare_rpm_file,
+        dict.fromkeys(Damage, Outcome.REJECTED | Outcome.UNAFFECTED),
     ),
     *record_files(
         "data/packages/1.json",

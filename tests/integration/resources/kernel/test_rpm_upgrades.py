@@ -23,29 +23,13 @@ from hasys.reconciler.upgrades.requests import ADMIT, FOLLOW, MIGRATE, RESTRICT,
 from hasys.v1 import api_pb2 as api
 from tests.support.cli.fixtures import cluster_dir, hasys  # noqa: F401
 from tests.support.messages import has_message
-from tests.support.rpm_nodes import HAS_PROGRAMS, RpmNode, RpmSite
+from tests.support.rpm_nodes import HAS_PROGRAMS, ONCE, Nodes, RpmNode, RpmSite, nodes, site  # noqa: F401
 
+# ruff: noqa: F811
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(os.geteuid() != 0 or not HAS_PROGRAMS, reason="it needs root and dnf: make long"),
 ]
-Nodes = tuple[RpmNode, RpmNode]
-ONCE = ["migrated"]
-
-
-@pytest.fixture
-def site(tmp_path: Path) -> RpmSite:
-    return RpmSite(tmp_path)
-
-
-@pytest.fixture
-def nodes(site: RpmSite, cluster_dir: Path) -> Nodes:  # noqa: F811
-    """Return the Active and the Standby. Both got version 1.0-1 before hasys was installed."""
-    archive, (n1, n2) = site.publish("1.0-1"), (RpmNode(site, cluster_dir, name) for name in ("n1", "n2"))
-    for node in (n1, n2):
-        node.sh(f"rpm --install --justdb {archive}")
-    assert n1.take_over(n2) == ""
-    return n1, n2
 
 
 @pytest.mark.parametrize("version", ["2.0-1", "1:0.5-1"])

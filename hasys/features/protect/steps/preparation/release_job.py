@@ -23,7 +23,7 @@ from hasys.features.protect.steps.preparation import release_copy, release_packa
 from hasys.features.protect.steps.preparation.blueprint import Blueprint, Software, list_names
 from hasys.features.protect.steps.preparation.channel import open_channel
 from hasys.features.protect.steps.preparation.file_plan import FilePlan, check_space
-from hasys.features.protect.steps.preparation.inventory import read_inventory
+from hasys.features.protect.steps.preparation.inventory import read_inventory, uses_apt
 from hasys.features.protect.steps.preparation.job import offered_directory, withdraw, work_directory
 from hasys.features.protect.steps.preparation.release_copy import CopiedFiles
 from hasys.features.protect.steps.preparation.repackaging import provide_archives
@@ -39,6 +39,7 @@ from hasys.model.protected_paths import is_within
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.upgrades import installer, requests, texts
 from hasys.reconciler.upgrades.requests import Outcome, Request
+from hasys.reconciler.upgrades.rpm_files import KeptFiles
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.systemd_unit.upgrades.scope import list_scopes
 from hasys.util import commands, grpc_event_loop, systemd
@@ -152,6 +153,8 @@ class ReleaseJob:
         directory = offered_directory(self._config, lag.offer)
         ensure_private_directory(directory.parent)
         ensure_private_directory(directory)
+        if not uses_apt():
+            return KeptFiles(self._config.data_dir, self._group).provide(directory)
         return provide_archives(names, directory)
 
     # ------------------------------------------------------------------------------------------------ on a Standby

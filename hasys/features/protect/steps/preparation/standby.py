@@ -117,7 +117,8 @@ class Gap:
         units, busy = renumbering.find_affected_units(self.accounts.moves, self._blueprint.managed_units)
         busy += self.containers.obstacles
         if self.packages:
-            findings = apt.check(self.packages) if uses_apt() else dnf.check(self.packages, software.principal)
+            copies = copy_directory(self._config, self._blueprint.needs.group)
+            findings = apt.check(self.packages) if uses_apt() else dnf.check(self.packages, software.principal, copies)
         findings += self.lookup.judge(self.accounts.unknown)
         package_bytes = sum(package.size for package in self.packages)
         space = check_space(self.files, package_bytes, self._config.data_dir / QUARANTINE_DIRECTORY)
@@ -341,7 +342,7 @@ class Preparation:
             if uses_apt():
                 is_installed = apt.install(gap.packages, gap.new_packages, blueprint, self._archives, self._report)
             else:
-                is_installed = dnf.install(gap.packages)
+                is_installed = dnf.install(gap.packages, copy_directory(self._config, blueprint.needs.group))
         finally:
             package_units.settle_units(blueprint, read_inventory(), gap.new_packages)
         if not is_installed:
