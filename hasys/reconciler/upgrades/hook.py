@@ -44,7 +44,7 @@ class VersionHook:
                     tracker.retract(has_data=has_data)
                 tracker.observe(self._packages[scope.name], has_data=has_data, begins_run=begins_run)
         if is_alone:
-            rpm_files.prune(self._config.data_dir, self._scopes, self._packages)
+            rpm_files.prune(self._config.data_dir, self._scopes)
 
     def warn_of_network(self, incoming: Collection[str]) -> None:
         """Warn before dnf asks for confirmation. The scriptlets are unknown until it has downloaded the packages."""

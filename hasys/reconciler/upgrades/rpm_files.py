@@ -9,7 +9,7 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +25,8 @@ from hasys.util import commands
 from hasys.util.files import ensure_private_directory, replacing
 from hasys.v1 import objects_pb2 as pb
 
+MAX_ADDED_BYTES = 256 << 20
+"""The largest installation from local files that is kept although no group is known to use it."""
 _DIRECTORY = "rpm-files"
 _DNF_CACHE = Path("/var/cache/dnf")
 _FICLONE = 0x40049409
@@ -63,8 +65,9 @@ class KeptFiles:
         ``files`` has the path for each package, and ``own`` names the group's packages. The former versions stay for
         now, because the transaction may fail.
         """
-        incoming = _read_files(files.values())
-        related = _select_related([*incoming, *_read_directory(self._directory)], self._list_used(own))
+        incoming, kept = _read_files(files.values()), _read_directory(self._directory)
+        names = {*self._list_used(own), *_list_additions(incoming, files), *(header.name for header in kept)}
+        related = _select_related([*incoming, *kept], names)
         # rpm has already checked that its transaction fits, and must still find that space.
         reserved = sum(header.installed_size for header in incoming)
         for header in (header for header in related if header in incoming):
@@ -74,10 +77,10 @@ class KeptFiles:
             # Only dnf's downloads are linked, because the owner of any other file may overwrite it.
             _store(source, self._directory / header.file_name, reserved, may_link=source.is_relative_to(_DNF_CACHE))
 
-    def prune(self, own: Collection[str]) -> None:
-        """Remove all but the installed versions that the group needs. Raises ``OSError``."""
+    def prune(self) -> None:
+        """Remove all but the installed versions. Raises ``OSError``."""
         if self._directory.exists():
-            needed = {header.file_name for header in _select_related(self._list_installed(), self._list_used(own))}
+            needed = {header.file_name for header in self._list_installed()}
             for name in set(os.listdir(self._directory)) - needed:
                 (self._directory / name).unlink()
 
@@ -100,13 +103,13 @@ class KeptFiles:
         return {*own, *(key.removeprefix("package:") for key in keys if key.startswith("package:"))}
 
 
-def prune(data_dir: Path, scopes: Iterable[Scope], own: Mapping[str, Collection[str]]) -> None:
-    """Remove the files that no group needs. ``own`` has the packages of each. The next call repeats a failure."""
+def prune(data_dir: Path, scopes: Collection[Scope]) -> None:
+    """Remove the files that no group needs. The next call repeats a failure."""
     with suppress(HasysError, OSError):
-        for name in set(os.listdir(data_dir / _DIRECTORY)) - own.keys():
+        for name in set(os.listdir(data_dir / _DIRECTORY)) - {scope.name for scope in scopes}:
             shutil.rmtree(data_dir / _DIRECTORY / name, ignore_errors=True)
         for scope in scopes:
-            KeptFiles(data_dir, scope.group).prune(own[scope.name])
+            KeptFiles(data_dir, scope.group).prune()
 
 
 def find_copies(versions: Mapping[str, str], directory: Path) -> tuple[set[str], list[list[str]]]:
@@ -127,6 +130,14 @@ def find_copies(versions: Mapping[str, str], directory: Path) -> tuple[set[str],
     ]
     choices = [least, [*least, *newer]] if newer else [least]
     return found, [[str(directory / header.file_name) for header in choice] for choice in choices]
+
+
+def _list_additions(incoming: Collection[Header], files: Mapping[str, str]) -> list[str]:
+    """Return the new packages that dnf has not downloaded. The next release of an unpackaged program may need them."""
+    local = [header for header in incoming if not Path(files[header.name]).resolve().is_relative_to(_DNF_CACHE)]
+    installed = packages.read_installed({header.name for header in local})
+    new = [header for header in local if header.name not in installed]
+    return [header.name for header in new] if sum(header.installed_size for header in new) <= MAX_ADDED_BYTES else []
 
 
 def _select_related(headers: Collection[Header], names: Collection[str]) -> list[Header]:

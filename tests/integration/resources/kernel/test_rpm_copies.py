@@ -90,6 +90,17 @@ def test_dependency_that_the_active_had_before_needs_a_repository(
     assert (copy(n1, n2), n2.take_over(n1) == "") == (is_published, is_published)
 
 
+def test_new_package_from_a_local_file_is_kept_for_a_program_without_a_package(site: RpmSite, nodes: Nodes) -> None:
+    n1, n2 = nodes
+    n1.sh(f"dnf -y install {site.publish_other('converter', 1)}")
+    site.withdraw()
+    copy(n1, n2)
+    options = "overrides_holds=False, is_takeover=True, is_downgrade=False, is_new=True"
+    add = f"installer.install({{'converter': '1-1'}}, None, Path('{copy_directory(n2.config, 'app')}'), {options})"
+    n2.sh(shlex.join((sys.executable, "-c", _IMPORTS + add)))
+    assert "converter-1" in list_installed(n2)
+
+
 def test_standby_that_demands_signatures_rejects_an_unsigned_file(site: RpmSite, nodes: Nodes) -> None:
     n1, n2 = nodes
     n2.sh("echo localpkg_gpgcheck=1 >>/etc/dnf/dnf.conf")
