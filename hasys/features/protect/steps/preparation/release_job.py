@@ -104,7 +104,7 @@ class ReleaseJob:
             created, software = self._group.metadata.created.seconds, blueprint.software
             settled, released = self._list_settled(node, blueprint.needs), changed_ns / 1e9
             additions = release_packages.find_additions(inventory, software, differing, created, released, settled)
-            upgrades = release_packages.with_companions(inventory, lag.packages, differing, 0.0)  # Of any age.
+            upgrades = release_packages.list_upgraded(inventory, lag.packages, differing)
             optional = release_packages.with_companions(inventory, additions, differing, created)
             archives = [str(file) for file in self._try_archives(lag, upgrades, optional)]
             owners = list_offered_files(blueprint) | dict.fromkeys(archives, os.geteuid())

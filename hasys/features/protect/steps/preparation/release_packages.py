@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections import defaultdict
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -73,6 +74,20 @@ def with_companions(
             is_recent = theirs >= protected_at and abs(theirs - own) < SAME_UPGRADE_SECONDS
             if other == name or other in differing or is_recent:
                 found.add(other)
+    return sorted(found)
+
+
+def list_upgraded(inventory: Inventory, names: Collection[str], differing: Collection[str]) -> list[str]:
+    """Return what apt may have to upgrade with these packages. A plugin often admits no later version of its server."""
+    bound = defaultdict(set)
+    for package in inventory.packages.values():
+        for name, *limit in (relation.split() for choices in package.depends for relation in choices):
+            if limit and limit[0] in ("=", "<<", "<="):
+                bound[name].add(package.name)
+    found, added = set[str](), set(names)
+    while added:
+        found.update(with_companions(inventory, added, differing, 0.0))
+        added = {other for name in found for other in bound[name]} - found
     return sorted(found)
 
 

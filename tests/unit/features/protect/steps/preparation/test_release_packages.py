@@ -4,7 +4,7 @@ import pytest
 
 from hasys.features.protect.steps.preparation.blueprint import Package, Software
 from hasys.features.protect.steps.preparation.inventory import Inventory
-from hasys.features.protect.steps.preparation.release_packages import find_additions, with_companions
+from hasys.features.protect.steps.preparation.release_packages import find_additions, list_upgraded, with_companions
 
 DAY = 86400
 PROTECTED, RELEASED = 10 * DAY, 20 * DAY
@@ -65,3 +65,10 @@ def test_package_is_left_out_if_it_could_start_something_new(path: str, owner: s
     software = Software(used=("shop",), unrelated=("tool", "old-helper"))
     additions = find_additions(Inventory(packages, {owner: [path]}), software, [], PROTECTED, RELEASED)
     assert additions == ["tool"] * (owner == "runtime")  # The group needs that, so each Standby has it.
+
+
+def test_upgrade_brings_the_packages_that_need_exactly_its_version() -> None:
+    depends = {"server": "libserver >= 2", "plugin": "server = 2", "extension": "plugin << 3", "client": "server >= 1"}
+    packages = [Package(name, "2", depends=((relation,),)) for name, relation in depends.items()]
+    inventory = Inventory([*packages, Package("libserver", "2")], {})
+    assert list_upgraded(inventory, ["server"], []) == ["extension", "libserver", "plugin", "server"]
