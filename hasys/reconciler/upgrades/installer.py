@@ -106,6 +106,10 @@ def install(
     if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
         _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
     command += _select(versions)
+    if is_new:
+        extra["SYSTEMD_OFFLINE"] = "1"  # The upgrade of a dependency must not restart the service of another group.
+        if (sources := _list_sources(copies)) and _run(*command, *sources, **extra):  # A repository may be unreachable.
+            return
     if _run(*command, **extra):
         return
     _run(*_APT, "update")

@@ -270,7 +270,8 @@ class ReleaseJob:
                 if is_optional and self._plan(blueprint) == whole:  # As on a read-only mount, there is no mixture.
                     copies.write_index(self._directory, index)
                 raise
-            added, lacking = release_packages.install(blueprint.software, self._directory)
+            scope = next((s for s in list_scopes(self._config.name, self._objects) if s.name == self._name), None)
+            added, lacking = release_packages.install(blueprint.software, scope, self._directory)
             copies.write_index(self._directory, None)  # The copy must not undo an administrator's later downgrade.
         versions = list_names((*_name_programs(index.lag), *map(" ".join, added.items())), texts.MAX_LISTED)
         installed = msg("upgrades.installed", "installed {packages}", packages=versions)

@@ -6,6 +6,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from hasys.features.protect.steps.preparation.blueprint import Software
@@ -16,6 +17,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.reconciler.upgrades import installer
 from hasys.resources.systemd_unit.upgrades.packages import read_installed
+from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.util.package_holds import find_frontend, find_rpm
 from hasys.util.waiting import wait_until
 
@@ -101,23 +103,26 @@ def find_missing(software: Software) -> dict[str, str]:
     return {item.name: item.version for item in software.packages if item.name in set(software.used) - present}
 
 
-def install(software: Software, copy: Path) -> tuple[dict[str, str], dict[str, str]]:
+def install(software: Software, scope: Scope | None, copy: Path) -> tuple[dict[str, str], dict[str, str]]:
     """Try to install the missing packages during a takeover. Return those that were added, and those that were not."""
     if missing := find_missing(software):
         wait_until(lambda: not (find_frontend() or find_rpm()), LOCK_WAIT_SECONDS, 0.5)
         # dpkg must not be interrupted, and it outlives the job.
-        thread = threading.Thread(target=_try_to_install, args=(missing, copy), daemon=True)
+        thread = threading.Thread(target=_try_to_install, args=(software, scope, copy), daemon=True)
         thread.start()
         thread.join(INSTALL_SECONDS)
     lacking = find_missing(software) if missing else {}
     return {name: version for name, version in missing.items() if name not in lacking}, lacking
 
 
-def _try_to_install(versions: Mapping[str, str], copy: Path) -> None:
+def _try_to_install(software: Software, scope: Scope | None, copy: Path) -> None:
+    """One package that conflicts with something on this node must not hold back the others."""
+    add = partial(installer.install, overrides_holds=False, is_takeover=True, is_downgrade=False, is_new=True)
     with suppress(OSError):  # The caller checks the result.
-        installer.install(
-            versions, None, copy, overrides_holds=False, is_takeover=True, is_downgrade=False, is_new=True
-        )
+        if missing := find_missing(software):
+            add(missing, scope, copy)
+        for name, version in find_missing(software).items() if len(missing) > 1 else ():
+            add({name: version}, scope, copy)
 
 
 def explain_lacking(versions: Mapping[str, str], node: str) -> Refused:
