@@ -18,7 +18,6 @@ from hasys.model.errors import HasysError
 from hasys.node.installation.package_hook_files import hook_command
 from hasys.reconciler.host.package_upgrades import PackageUpgrade
 from hasys.reconciler.upgrades.hook import VersionHook
-from hasys.resources.systemd_unit.upgrades.packages import uses_dpkg
 from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
 from hasys.util.package_holds import find_frontend
 
@@ -47,7 +46,7 @@ def _begin(config: NodeConfig, pids: list[int], incoming: list[str]) -> None:
     if pids and os.environ.get(_ACTION_VARIABLE) == "configure":
         versions.wrap_scripts(pids[0], lambda name: hook_command(config, f"configured --package {name}"), _translate)
     elif pids and os.environ.get(_ACTION_VARIABLE) == "install":
-        versions.allow_starts(pids[0], hook_command(config, "announce"))
+        versions.allow_starts(pids[0])
 
 
 def _end(config: NodeConfig, pids: list[int], *, is_frontend: bool) -> None:
@@ -81,8 +80,6 @@ def main() -> int:
             _begin(config, pids, args.incoming)
         elif args.action == "end":
             _end(config, pids, is_frontend=args.frontend)
-        elif args.action == "announce" and uses_dpkg():  # Unlike dnf, it has unpacked the new versions by now.
-            VersionHook(config, _print).observe(begins_run=False)
         elif args.action == "announce":
             VersionHook(config, _print).announce(dict(file.split("=", 1) for file in args.file))
         else:

@@ -59,6 +59,7 @@ class PackageFollower:
 
     async def _check(self, name: str, *, checks_versions: bool) -> None:
         group = self._cache.groups.get(name, pb.Group())
+        await self._gate.retract(name)
         if is_in_maintenance(self._cache, name, self._node):
             return
         await self._gate.resume(name)

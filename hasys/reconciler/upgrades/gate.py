@@ -467,6 +467,17 @@ class PackageGate:
                 if start.is_waiting:
                     await self._migrate(group, start)
 
+    async def retract(self, group: str) -> None:
+        """Take back what a package manager has announced before it died. That would exclude the other nodes."""
+
+        def retract(scope: Scope) -> None:
+            is_left = notes.read(self._config.data_dir, scope.uid).announced and not self.find_package_manager()
+            if is_left and scope.list_started_units(self._records):
+                Tracker(self._config.data_dir, scope).retract(has_data=True)
+
+        if group in self._starts and not self.is_starting(group) and (scope := self.find_scope(group)):
+            await call(scope, retract)
+
     async def _migrate(self, group: str, start: _Start) -> str:
         """Run the scripts, or leave them pending. Return their problem or what they wait for, or ""."""
         if self.find_package_manager():

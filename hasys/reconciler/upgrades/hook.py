@@ -67,10 +67,7 @@ class VersionHook:
 
         Unlike dpkg, rpm runs their scripts without a pause.
         """
-        for scope in self._scopes:
-            if self._started[scope.name] and (names := files.keys() & self._packages[scope.name]):
-                with self._tracking(scope) as tracker:
-                    tracker.announce({name: packages.read_file(files[name]) for name in names})
+        self._record_files(files)
         for scope in self._scopes:  # This may take long, so it comes last. A Standby may be the next Active.
             try:
                 rpm_files.KeptFiles(self._config.data_dir, scope.group).keep(files, self._packages[scope.name])
@@ -118,16 +115,13 @@ class VersionHook:
                 wrapper = wrappers.write_without_data(script, mount_points, hidden, translate(note))
             wrappers.cover(script, wrapper)
 
-    def allow_starts(self, pid: int, on_start: str) -> None:
-        """Let the scripts of this ``dpkg -i`` start the units of the groups that run here.
-
-        It unpacks every package before it configures one, so the command ``on_start`` can record all new versions
-        before a database comes back for their migrations.
-        """
+    def allow_starts(self, pid: int) -> None:
+        """Record the versions that this ``dpkg -i`` brings, and let its scripts start the units that run here."""
         if units := [unit for units in self._started.values() for unit in units]:
             wrappers = Wrappers(self._config.run_dir)
-            wrappers.open(pid, units, on_start)
+            wrappers.open(pid, units)
             wrappers.link_starters()
+            self._record_files(packages.list_archives(pid))
 
     def advise_on_unwrapped(self, *, could_start: bool) -> None:
         """``dpkg -i`` unpacks and configures in one run, so the hook had no script to wrap.
@@ -145,6 +139,12 @@ class VersionHook:
                     package=name,
                 )
             )
+
+    def _record_files(self, files: Mapping[str, str]) -> None:
+        for scope in self._scopes:
+            if self._started[scope.name] and (names := files.keys() & self._packages[scope.name]):
+                with self._tracking(scope) as tracker:
+                    tracker.announce({name: packages.read_file(files[name]) for name in names})
 
     def _list_unfinished(self) -> Mapping[str, Installed]:
         own = {name: self._installed[name] for names in self._packages.values() for name in names}

@@ -85,7 +85,7 @@ class Job:
 
     def _admit(self, tracker: Tracker) -> None:
         """Make sure that no package is too old for the data, and record the newer ones before they start."""
-        if not packages.uses_dpkg() and PackageHolds(self._config.run_dir).age() is None:
+        if PackageHolds(self._config.run_dir).age() is None:
             tracker.retract(has_data=True)
         group, gap = self._request.group, tracker.measure()
         if gap.too_old and not packages.uses_dpkg():  # Do not undo a downgrade that the hook has missed.

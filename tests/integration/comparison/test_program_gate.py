@@ -231,6 +231,23 @@ async def test_standby_refuses_until_it_has_the_upgrade(pair: tuple[Server, Serv
     assert await n2.may_start()
 
 
+@pytest.mark.parametrize("pids", [[], [1]])
+async def test_announcement_of_a_package_manager_that_has_died_is_taken_back(
+    pair: tuple[Server, Server], pids: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    n1, _ = pair
+    async with n1.running():
+        monkeypatch.setattr(packages, "read_installed", lambda _: {"ledger": Installed("1", "1")})
+        monkeypatch.setattr(packages, "digest_scripts", lambda *_: "")
+        monkeypatch.setattr(packages, "read_scriptlets", lambda *_: [])
+        monkeypatch.setattr(n1.gate, "find_package_manager", lambda: pids)
+        tracker = Tracker(n1.config.data_dir, n1.scope)
+        await to_thread.run_sync(partial(tracker.observe, packages.read_installed(()), has_data=True))
+        await to_thread.run_sync(tracker.announce, {"ledger": Installed("2", "")})
+        await n1.gate.retract("app")
+        assert (await to_thread.run_sync(tracker.measure)).too_old == ({"ledger": "2"} if pids else {})
+
+
 async def test_new_release_is_compared_at_once(pair: tuple[Server, Server]) -> None:
     compare = pair[0].services[COMPARE_SOON] = Mock()
     async with pair[0].running():

@@ -85,9 +85,28 @@ def read_installed(names: Collection[str] | None = None) -> dict[str, Installed]
 
 
 def read_file(file: str) -> Installed:
-    """Describe the package in an RPM file. Raises ``OSError``."""
+    """Describe the package in an RPM file or a Debian archive. Raises ``OSError``."""
+    if uses_dpkg():
+        return Installed(_query_archive(file, "${Version}"), "", is_complete=False, file=file)
     version = _query_rpm("%{EPOCHNUM}:%{VERSION}-%{RELEASE}", "--package", "--", file).removeprefix("0:")
     return Installed(version, "", is_complete=False, file=file)
+
+
+def list_archives(pid: int) -> dict[str, str]:
+    """Return the archive of each package that this ``dpkg -i`` will install. It tells its hooks nothing about them."""
+    files = list[Path]()
+    for word in os.fsdecode(read_or_empty(Path(f"/proc/{pid}/cmdline"))).split("\0")[1:]:
+        if word and not word.startswith("-"):
+            path = Path(f"/proc/{pid}/cwd", word)
+            if path.suffix == ".deb" and not path.exists():  # dpkg will give up at once, without its last hook.
+                return {}
+            files += sorted(path.rglob("*.deb")) if path.is_dir() else [path]
+    # Opening a pipe would take the archive away from dpkg.
+    return {name: str(file) for file in files if file.is_file() and (name := _query_archive(str(file), "${Package}"))}
+
+
+def _query_archive(file: str, template: str) -> str:
+    return "".join(_query("dpkg-deb", "--show", f"--showformat={template}", "--", file))
 
 
 def find_packages(scope: Scope, installed: Mapping[str, Installed], known: Collection[str]) -> list[str]:
@@ -186,8 +205,14 @@ def list_database_upgrades(name: str) -> list[Path]:
 
 def digest_scripts(name: str, package: Installed) -> str:
     """Identify the code with which a package could migrate data, apart from comments and its own version."""
-    script = find_script(name, package)
-    text = read_or_empty(script) if script else "\n".join(code for _, code in read_scriptlets(name, package)).encode()
+    if package.file and uses_dpkg():
+        if any(DBCONFIG_SHARE.glob(f"*/{name}")):  # Its upgrades are unknown until it is unpacked.
+            return ""
+        text = "\n".join(_query("dpkg-deb", "--info", "--", package.file, "postinst")).encode()
+    elif script := find_script(name, package):
+        text = read_or_empty(script)
+    else:
+        text = "\n".join(code for _, code in read_scriptlets(name, package)).encode()
     lines = text.replace(package.version.encode(), b"").splitlines()
     code = [line for line in lines if line.strip() and not line.lstrip().startswith(b"#")]
     upgrades = sorted(bytes(file) for directory in list_database_upgrades(name) for file in directory.rglob("*"))

@@ -34,7 +34,6 @@ case " $* " in *" is-enabled "*)
   for unit; do :; done
   for own in {units}; do
     [ "$own" = "$unit" ] || [ "$own" = "$unit.service" ] || continue
-    {on_start}
     case " $* " in *" --quiet "*) ;; *) echo enabled ;; esac
     exit 0
   done ;;
@@ -102,18 +101,15 @@ class Wrappers:
     def is_open(self) -> bool:
         return self._directory.exists()
 
-    def open(self, pid: int, started_units: Collection[str], on_start: str = "") -> None:
-        """Begin a set of wrappers for a process. Scripts that run with the data can start these units.
-
-        The shell command ``on_start`` runs before a helper starts one of them.
-        """
+    def open(self, pid: int, started_units: Collection[str]) -> None:
+        """Begin a set of wrappers for a process. Scripts that run with the data can start these units."""
         self._directory.mkdir(exist_ok=True)
         # /run is usually mounted with noexec.
         commands.run(["mount", "-t", "tmpfs", "-o", "mode=755", "hasys", self._directory], timeout=_TIMEOUT_SECONDS)
         replace_file(self._directory / "owner", str(pid).encode(), durable=False)
         (self._directory / "layers").mkdir()
         if systemctl := shutil.which(systemd.command_line()[0]):
-            text = _SYSTEMCTL.format(units=_words(started_units), program=_words([systemctl]), on_start=on_start)
+            text = _SYSTEMCTL.format(units=_words(started_units), program=_words([systemctl]))
             self._write("enabled/systemctl", text)
         # Only the helpers get that answer. A script that got it might enable the unit.
         path = _words([self._directory / "enabled"])

@@ -164,20 +164,25 @@ class Tracker:
                 data[name] = replace(met, is_announced=met.version != data[name].version)
 
     def retract(self, *, has_data: bool) -> None:
-        """Undo the announcement of a dnf that has ended, for the packages that it has not installed.
+        """Replace the announcement of a run that has ended with what that run has installed.
 
         Without the data, as after a power loss, the announcement is kept until the group starts here.
         """
         with notes.editing(self._data_dir, self.scope.uid) as own:
-            own.announced = {
-                name: own.announced[name]
-                for name, package in packages.read_installed(own.announced).items()
-                if compare_versions(package.version, own.announced[name].version) <= 0
+            installed = packages.read_installed(own.announced)
+            upgraded = {
+                name
+                for name, package in installed.items()
+                if compare_versions(package.version, own.announced[name].version) > 0
             }
-            if has_data and own.announced:
+            if has_data and installed:
                 with self._editing(own) as data:  # The group may have been on another node meanwhile.
-                    data.update({name: old for name, old in own.announced.items() if data.get(name, old).is_announced})
-                own.announced = {}
+                    for name, package in installed.items():
+                        if name in data and data[name].is_announced:
+                            data[name] = own.announced[name]
+                            if name in upgraded:
+                                data[name] = data[name].meet(package.version, packages.digest_scripts(name, package))
+            own.announced = {name: own.announced[name] for name in installed.keys() - upgraded if not has_data}
 
     def finish(self, name: str, version: str) -> None:
         """Record that the script of a package has finished on the data."""

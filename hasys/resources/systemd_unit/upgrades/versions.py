@@ -21,7 +21,7 @@ class Installed:
     source: str = ""
     architecture: str = ""
     file: str = ""
-    """The RPM file of a package that is about to be installed."""
+    """The file of a package that is about to be installed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class DataVersion:
     proven: str = ""
     """The version with which the group was last seen running after a possible migration."""
     is_announced: bool = field(default=False, metadata={"omit_empty": True})
-    """Whether dnf was about to install ``version``, and no node has had a newer package on the data since."""
+    """Whether ``version`` was about to be installed, and no node has had a newer package on the data since."""
 
     def begin(self, installed: str) -> DataVersion:
         """Return the first state of a record. The data may have been migrated before it, by any upstream version."""

@@ -95,6 +95,27 @@ def test_dpkg_install_records_the_version_before_the_unit_starts(site: Site, nod
     assert list_links(n1) == []
 
 
+@pytest.mark.parametrize("selection", ["{file}", "--recursive {file.parent}"])
+@pytest.mark.parametrize("version", ["2.0-1", "1.0-2"])
+def test_dpkg_install_records_the_version_before_any_script(
+    site: Site, nodes: tuple[Node, Node], selection: str, version: str
+) -> None:
+    n1, n2 = nodes
+    (directory := n1.root / "incoming").mkdir()
+    file = Path(shutil.copy(site.publish(version, "kill -KILL $PPID; exit"), directory))
+    n1.sh(f"dpkg -i {selection.format(file=file)}", check=False)
+    assert has_message(n2.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+
+
+def test_dpkg_install_that_migrates_nothing_excludes_no_version(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    n1.sh(f"dpkg -i {site.publish('1.0-2')}")
+    n1.sh(f"dpkg -i --no-act {site.publish('2.0-1')}")
+    os.truncate(damaged := site.publish("3.0-1"), damaged.stat().st_size - 20)
+    n1.sh(f"! dpkg -i {damaged} /etc/hostname; ! dpkg -i {site.publish('4.0-1')} /missing.deb")
+    assert n2.request(ADMIT, may_install=False).problem == ""
+
+
 def test_dpkg_install_keeps_a_helper_of_the_administrator(site: Site, nodes: tuple[Node, Node]) -> None:
     n1, _ = nodes
     (helper := n1.root / "usr/local/sbin/deb-systemd-invoke").symlink_to("/bin/false")
