@@ -31,6 +31,7 @@ from hasys.node.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
+from hasys.resources.systemd_unit import start_blocker
 from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in
 from hasys.util import systemd
 from hasys.util.waiting import wait_until
@@ -62,6 +63,8 @@ def hand_back(request: Handback, node: str) -> Findings:
         if status["Id"] not in generated:
             _restore_boot_settings(status["Id"], request, is_holder=is_holder)
         remove_drop_in(systemd.RUNTIME_DIR / f"{status['Id']}.d")
+    for name in names if is_holder else ():  # If a package manager is running, the stop has blocked the unit.
+        start_blocker.allow(systemd.RUNTIME_DIR, name)
     systemctl("daemon-reload")
     failures, notes = [], []
     for status in units:

@@ -12,6 +12,7 @@ from hasys.features.protect.steps.services.generated import handover
 from hasys.features.protect.steps.services.path_selection import PathSelection
 from hasys.model.service_protection import Handback, Takeover
 from hasys.model.unit_status import UnitStatus
+from hasys.resources.systemd_unit import start_blocker
 from hasys.util import systemd
 from tests.support.messages import has_message
 
@@ -70,6 +71,14 @@ def test_unprotect_enables_exactly_what_was_enabled(machine: Systemd, enabled: s
     assert not machine.enabled
     handback.hand_back(Handback("vpn", "n1", ("n1",), (UNIT,), boot_units={UNIT: recorded}), "n1")
     assert machine.enabled == enabled
+
+
+@pytest.mark.usefixtures("machine")
+@pytest.mark.parametrize("node", ["n1", "n2"])
+def test_unprotect_during_a_package_upgrade_unblocks_the_unit_of_the_holder(node: str) -> None:
+    start_blocker.block(systemd.RUNTIME_DIR, UNIT, node)
+    handback.hand_back(Handback("vpn", "n1", ("n1", "n2"), (UNIT,)), node)
+    assert (systemd.RUNTIME_DIR / f"{UNIT}.d/hasys.upgrade").exists() == (node == "n2")
 
 
 @pytest.mark.parametrize("enabled", [{WRAPPER}, {UNIT, WRAPPER}])
