@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
 from hasys.resources.driver import TemporaryError
+from hasys.resources.systemd_unit import start_blocker
 from hasys.resources.systemd_unit.dependencies import DEPENDENTS_FILE
 from hasys.resources.systemd_unit.systemctl import RELOAD_TIMEOUT_SECONDS, Systemctl
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
@@ -73,6 +74,7 @@ async def clean_up_after_fence(systemctl: Systemctl, records: Iterable[Mapping[s
             except TemporaryError as e:
                 log.warning("cannot stop %s, so systemd remains blocked from starting it: %s", unit, e)
             else:
+                start_blocker.block_if_prepared(systemctl.runtime_dir, unit)
                 retarget_start_link(systemctl, unit, Path("/"))
 
 

@@ -22,7 +22,7 @@ from hasys.resources.deadline import DiskProbe
 from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, Supervision, TemporaryError
 from hasys.resources.systemd_unit import start_blocker
 from hasys.resources.systemd_unit.driver import create_systemd_unit_driver
-from hasys.resources.systemd_unit.drop_in_removal import START_LINK
+from hasys.resources.systemd_unit.drop_in_removal import START_LINK, clean_up_after_fence
 from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 from hasys.v1 import objects_pb2 as pb
@@ -206,6 +206,16 @@ async def test_stop_blocks_the_unit_while_a_package_manager_runs(tmp_path: Path,
         if hook == "during the stop":
             start_blocker.prepare(systemd.runtime_dir, UNIT, "n1")
     assert marker.exists() == (hook != "never")
+
+
+@pytest.mark.parametrize("is_upgrading", [False, True])
+async def test_fenced_unit_stays_blocked_while_a_package_manager_runs(tmp_path: Path, is_upgrading: bool) -> None:
+    async with running(tmp_path) as harness:
+        systemd = harness.systemd
+    if is_upgrading:
+        start_blocker.prepare(systemd.runtime_dir, UNIT, "n1")
+    await clean_up_after_fence(systemd, RuntimeRecords(tmp_path / "r").read_group_records("web"))
+    assert systemd.drop_in.with_name("hasys.upgrade").exists() == is_upgrading
 
 
 async def test_unit_starts_without_a_restart_while_systemd_is_slow(tmp_path: Path) -> None:
