@@ -20,6 +20,7 @@ from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.linux import cgroup
 from hasys.linux.netlink import RouteNetlink
 from hasys.reconciler.network.connection_hold_filter import hold_table_name
+from hasys.resources.systemd_unit import start_blocker
 from hasys.util import systemd
 from hasys.util.files import read_or_empty
 from hasys.util.role_lock import RoleLock
@@ -111,6 +112,8 @@ def clean_up(config: NodeConfig) -> bool:
         cgroup.remove(node_cgroup)
         if cgroup.is_populated(node_cgroup):  # A PostgreSQL standby needs its files in the run directory.
             return False
+    with suppress(OSError):  # Without the run directory, the hook of a running package manager would not undo this.
+        start_blocker.remove_all(systemd.RUNTIME_DIR, config.instance)
     shutil.rmtree(config.run_dir, ignore_errors=True)
     with suppress(OSError):  # It is missing, or another node still uses it.
         config.run_dir.parent.rmdir()

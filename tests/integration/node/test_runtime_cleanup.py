@@ -13,6 +13,7 @@ from hasys.guard.fence_plan_entries import CgroupEntry, FuseEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import PersistentState, StateFile
 from hasys.node.installation import runtime_cleanup
+from hasys.resources.systemd_unit import start_blocker
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME, render_drop_in
 from hasys.util import systemd
 from hasys.util.role_lock import RoleLock
@@ -81,3 +82,14 @@ def test_removal_frees_the_service_of_a_group_that_stopped_without_a_handover(
     runtime_cleanup.clean_up_after_removal(config)
     assert config.run_dir.exists() == (units / "web.service.d").exists() == bool(blocker)
     assert (units / "mail.service.d").exists()
+
+
+def test_cleanup_unblocks_the_units_that_the_package_hook_has_blocked(
+    removed_node: tuple[NodeConfig, list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config, units = removed_node[0], tmp_path / "units"
+    monkeypatch.setattr(systemd, "RUNTIME_DIR", units)
+    start_blocker.block(units, "web.service", config.instance)
+    start_blocker.block(units, "mail.service", "other-n1")
+    assert runtime_cleanup.clean_up(config)
+    assert [directory.name for directory in units.iterdir()] == ["mail.service.d"]
