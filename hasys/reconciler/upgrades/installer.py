@@ -87,13 +87,15 @@ def install(
     if detect_package_manager() == ZYPPER:
         return
     lock_seconds = TAKEOVER_LOCK_SECONDS if is_takeover else LOCK_TIMEOUT_SECONDS
+    # The upgrade of a new package's dependency must not restart the service of another group.
+    offline = {"SYSTEMD_OFFLINE": "1"} if is_new else {}
     if not packages.uses_dpkg():
         unlock = [_UNLOCK] * overrides_holds
         command = [*_DNF, *unlock, "install" if is_new else "downgrade" if is_downgrade else "upgrade"]
         shielded = scope if is_takeover else None
         limit = dnf.ScriptLimit(TAKEOVER_SCRIPT_SECONDS, ", ".join(versions), shielded.name) if shielded else None
         with suppress(dnf.Locked):
-            runner = dnf.Runner(environment(), lock_seconds, limit)
+            runner = dnf.Runner(environment() | offline, lock_seconds, limit)
             # These files are the originals, so clients need not wait for a repository.
             copied = _resolve_rpm_copies(command, versions, copies, runner) if is_takeover and not is_downgrade else []
             _install_with_dnf([*command, *(copied or _select(versions))], shielded, runner)
@@ -106,10 +108,9 @@ def install(
     if any(packages.DPKG_DIR.glob("updates/[0-9]*")):  # apt refuses to work after dpkg was interrupted.
         _run("dpkg", "--force-confold", "--configure", "--pending", **extra)
     command += _select(versions)
-    if is_new:
-        extra["SYSTEMD_OFFLINE"] = "1"  # The upgrade of a dependency must not restart the service of another group.
-        if (sources := _list_sources(copies)) and _run(*command, *sources, **extra):  # A repository may be unreachable.
-            return
+    extra |= offline
+    if is_new and (sources := _list_sources(copies)) and _run(*command, *sources, **extra):
+        return  # A repository may be unreachable.
     if _run(*command, **extra):
         return
     _run(*_APT, "update")

@@ -242,3 +242,22 @@ def test_unit_that_crashes_during_an_installation_does_not_hasten_the_offer(
     monkeypatch.setattr(release_job.systemd, "show", lambda *_: properties)
     with nullcontext() if is_offered else pytest.raises(Refused, match="has changed"):
         assert release_job._has_run(Blueprint(Needs("web", "n1", units=("shop.service",))), 1, "/opt/shop/main.js")
+
+
+@pytest.mark.parametrize("uses_dpkg", [False, True])
+def test_added_package_restarts_no_service(uses_dpkg: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    installer, settings = release_packages.installer, set[str | None]()
+
+    def run(argv: object, *, environment: dict[str, str], **_: object) -> SimpleNamespace:
+        settings.add(environment.get("SYSTEMD_OFFLINE"))
+        return SimpleNamespace(status=0)
+
+    monkeypatch.setattr(installer, "detect_package_manager", lambda: "")
+    monkeypatch.setattr(installer.packages, "uses_dpkg", lambda: uses_dpkg)
+    monkeypatch.setattr(installer.packages, "DPKG_DIR", tmp_path)
+    monkeypatch.setattr(installer.commands, "run", run)
+    monkeypatch.setattr(installer.dnf.Runner, "run", lambda self, *argv: bool(run(argv, environment=self.environment)))
+    monkeypatch.setattr(release_packages, "read_installed", lambda _: {})
+    monkeypatch.setattr(release_packages, "wait_until", Mock())
+    release_packages.install(SOFTWARE, None, tmp_path)
+    assert settings == {"1"}
