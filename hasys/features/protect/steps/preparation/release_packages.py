@@ -80,15 +80,24 @@ def with_companions(
 
 
 def list_upgraded(inventory: Inventory, names: Collection[str], differing: Collection[str]) -> list[str]:
-    """Return what apt may have to upgrade with these packages. A plugin often admits no later version of its server."""
-    bound = defaultdict(set)
-    for package in inventory.packages.values():
+    """Return what apt may have to upgrade with these packages. A plugin often admits no later version of its server.
+
+    An upper limit binds only a package that has changed too or has the same source. Every Python module has one, and
+    what came with those on the day of the installation is much of the machine.
+    """
+    packages, bound = inventory.packages, defaultdict(set)
+    since = min((packages[name].installed_at for name in names if name in packages), default=0.0) - SAME_UPGRADE_SECONDS
+    for package in packages.values():
+        has_changed = package.name in differing or package.installed_at >= since
         for name, *limit in (relation.split() for choices in package.depends for relation in choices):
-            if limit and limit[0] in ("=", "<<", "<="):
-                bound[name].add(package.name)
+            if name in packages and limit and limit[0] in ("=", "<<", "<="):
+                if limit[0] == "=" or has_changed or package.source == packages[name].source:
+                    bound[name].add(package.name)
+                if limit[0] == "=":
+                    bound[package.name].add(name)
     found, added = set[str](), set(names)
     while added:
-        found.update(with_companions(inventory, added, differing, 0.0))
+        found.update(with_companions(inventory, added, differing, since))
         added = {other for name in found for other in bound[name]} - found
     return sorted(found)
 

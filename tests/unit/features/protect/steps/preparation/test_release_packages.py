@@ -72,3 +72,20 @@ def test_upgrade_brings_the_packages_that_need_exactly_its_version() -> None:
     packages = [Package(name, "2", depends=((relation,),)) for name, relation in depends.items()]
     inventory = Inventory([*packages, Package("libserver", "2")], {})
     assert list_upgraded(inventory, ["server"], []) == ["extension", "libserver", "plugin", "server"]
+
+
+def test_upgrade_leaves_out_the_old_packages_of_an_image() -> None:
+    """Every Python module limits the version of the interpreter, and an image installs all packages within an hour."""
+    depends = {
+        "python": (),
+        "module": ("python << 4", "library"),
+        "other-module": ("python << 4",),
+        "headers": ("python = 3", "more-headers = 3", "compiler"),
+        **dict.fromkeys(("library", "more-headers", "compiler"), ()),
+    }
+    packages = [Package(name, "3", source=name, depends=tuple(zip(own))) for name, own in depends.items()]
+    packages.append(Package("python-tools", "3", source="python", depends=(("python << 3.1",),)))
+    packages.append(Package("shop", "2", source="shop", depends=(("python",),), installed_at=RELEASED))
+    packages.append(Package("plugin", "2", source="plugin", depends=(("shop << 3",),), installed_at=RELEASED))
+    upgraded = list_upgraded(Inventory(packages, {}), ["shop"], ["python", "other-module"])
+    assert upgraded == ["headers", "more-headers", "other-module", "plugin", "python", "python-tools", "shop"]
