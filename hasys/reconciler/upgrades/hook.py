@@ -26,7 +26,9 @@ class VersionHook:
 
     def __init__(self, config: NodeConfig, on_message: Callable[[str], None]) -> None:
         self._config, self._on_message = config, on_message
-        self._scopes = list_scopes(config.name, persistent_object_cache.read_objects(config))
+        cached = persistent_object_cache.read(config.object_cache_file)
+        self._knows_groups = cached is not None
+        self._scopes = list_scopes(config.name, [obj for obj, _ in cached.changes] if cached else [])
         records = RuntimeRecords(config.run_dir / "resources")
         self._started = {scope.name: scope.list_started_units(records) for scope in self._scopes}
         self._installed = packages.read_installed() if self._scopes else {}
@@ -43,7 +45,8 @@ class VersionHook:
                 if is_alone:  # Otherwise the announcement may be that of another dnf, which is still at work.
                     tracker.retract(has_data=has_data)
                 tracker.observe(self._packages[scope.name], has_data=has_data, begins_run=begins_run)
-        if is_alone:
+        # A cache or a package database that cannot be read seems empty, and the files may be the only ones.
+        if is_alone and self._knows_groups and (self._installed or not self._scopes):
             rpm_files.prune(self._config.data_dir, self._scopes)
 
     def warn_of_network(self, incoming: Collection[str]) -> None:

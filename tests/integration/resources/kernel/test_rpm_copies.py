@@ -143,3 +143,11 @@ def test_full_disk_does_not_fail_dnf(site: RpmSite, nodes: Nodes) -> None:
     output = n1.sh(f"mount -t tmpfs -o size=4k,mode=700 none {kept}; dnf -y upgrade {site.publish('2.0-1')}")
     assert has_message(output, "package_hook.files_not_kept")
     assert (n1.package, site.migrations) == ("2.0-1", ONCE)
+
+
+def test_files_stay_while_the_groups_are_unknown(site: RpmSite, nodes: Nodes) -> None:
+    n1, _ = nodes
+    n1.sh(f"dnf -y upgrade {site.publish('2.0-1')}")
+    records.remove(n1.config.object_cache_file)
+    n1.sh(f"dnf -y install {site.publish_other('editor', 1)}")
+    assert list_kept(n1) == ["ledger-2.0"]
