@@ -49,6 +49,16 @@ def read_record(servers: Servers, node: str) -> str:
     return servers[node].run(f"python3 -c '{script}'", check=False).output
 
 
+def prevent_copies(servers: Servers, *nodes: str) -> None:
+    """Keep these nodes from storing the copy of a release, which would race with the next power loss."""
+    for node in nodes:
+        servers[node].run(f"cd /etc/hasys/*/{node}/data && mkdir -p releases && mount -t tmpfs -o ro none releases")
+
+
+def allow_copies(servers: Servers, node: str) -> None:
+    servers[node].run(f"umount --lazy /etc/hasys/*/{node}/data/releases")
+
+
 def wait_served(servers: Servers, release: int, port: int = BOARD_PORT, address: str = VIP) -> None:
     """Wait for the first answer, which must come from this release."""
     page = until(lambda: servers.get(f"http://{address}:{port}"), WAIT_SECONDS, "an answer", every=0.1)

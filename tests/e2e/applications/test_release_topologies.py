@@ -22,6 +22,7 @@ from tests.e2e.applications.releases import (
     TILL_PORT,
     install_board,
     install_till,
+    prevent_copies,
     read_record,
     wait_refused,
     wait_served,
@@ -120,6 +121,7 @@ def _find_long_backoff(office: Office) -> dict[str, Any]:
 
 def test_shared_disk_goes_to_the_node_that_has_the_release(disk: str, office: Office) -> None:
     _start_on_shared_disk(office, disk)
+    prevent_copies(office, "n2")
 
     # n2 is preferred, but only n3 has the package.
     for name in ("n3", "n1"):
@@ -160,6 +162,7 @@ def test_upgrade_on_a_full_disk_is_reported_and_recorded_later(disk: str, office
     for name in ("n2", "n3"):
         install_till(office, name, 2)
 
+    prevent_copies(office, "n2", "n3")
     office["n1"].run(_FILL)
     _upgrade_board(office, "n1", 2)
     print(office.wait_success("n1", "hasys events --reason PackageUpdateFailed | grep 'cannot record board.service 2'"))
@@ -182,6 +185,7 @@ def test_remote_site_refuses_an_older_program(office: Office) -> None:
     office.wait_redundant("app")
     _wait_recorded(office, "n1", "board.service")
 
+    prevent_copies(office, "dr1")
     # The replica is asynchronous, and would otherwise lose the migration together with its record.
     _upgrade_board(office, "n1", 2)
     replica = office["dr1"].disk / f"native{DATA}/board"
@@ -190,7 +194,6 @@ def test_remote_site_refuses_an_older_program(office: Office) -> None:
     )
     for name in ("n1", "n2", "w"):
         office[name].power_off()
-    office["dr1"].run("rm -rf /etc/hasys/shop/dr1/data/releases")  # A copy of the release may have preceded the batch.
     office.wait_success("dr1", "hasys site recover --others-are-off --yes")
     print(wait_refused(office, "dr1", address=_REMOTE_VIP))
     install_board(office, "dr1", 2)
@@ -222,6 +225,7 @@ def test_survivor_of_a_pair_says_what_to_do(office: Office) -> None:
             return until(find, WAIT_SECONDS, f"a mail with {text!r}")
 
         # The manager is lost with n1, so the mail comes from the notifier on n2.
+        prevent_copies(office, "n2")
         _upgrade_board(office, "n1", 2)
         office["n1"].power_off()
         status = wait_refused(office, "n2")

@@ -8,6 +8,7 @@ import pytest
 from tests.e2e.applications.disaster import ACCESS, open_disaster
 from tests.e2e.applications.images import Software
 from tests.e2e.applications.office import VIP, Office, open_office
+from tests.e2e.applications.releases import allow_copies, prevent_copies
 from tests.e2e.manual.images import Images
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -139,9 +140,11 @@ def test_failover_never_runs_the_old_program_on_migrated_data(images: Images) ->
         office.wait_redundant("app")
 
         # The power fails before a copy is made. The service returns when the administrator installs the release.
+        prevent_copies(office, "n1")
         _upgrade_active(office, "n2", 1, 2)
         office["n2"].power_off()
         _wait_refused(office, "n1")
+        allow_copies(office, "n1")
         _install_release(office, "n1", 1, 2)
         _wait_served(office, "n1", 2, 2)
 

@@ -11,6 +11,7 @@ from hasys.reconciler.upgrades.follower import VERSION_CHECK_SECONDS
 from tests.e2e.applications.checks import wait_for
 from tests.e2e.applications.images import Software
 from tests.e2e.applications.office import COMMAND_SECONDS, VIP, Office, open_office
+from tests.e2e.applications.releases import prevent_copies
 from tests.e2e.manual.images import Images
 from tests.support.messages import has_message
 
@@ -114,6 +115,7 @@ def test_upgrades_of_an_application_with_mariadb(images: Images) -> None:
         office.wait_redundant("app")
 
         ledger.publish("4", "n1")
+        prevent_copies(office, "n2")
         office.sh("n1", UPGRADE)
         office["n1"].power_off()
         print(office.wait_success("n2", "hasys status 2>&1 | tr -s ' \\n' ' ' | grep 'hasys data downgrade app'"))

@@ -8,7 +8,7 @@ import pytest
 
 from hasys.lab.shell import until
 from tests.e2e.applications.office import VIP
-from tests.e2e.applications.releases import DATA, install_board, read_record, wait_refused, wait_served
+from tests.e2e.applications.releases import DATA, install_board, prevent_copies, read_record, wait_refused, wait_served
 from tests.e2e.manual.images import Images
 from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT, missing_prerequisite
 from tests.e2e.vm.manual_servers import GuestServers
@@ -40,6 +40,7 @@ def test_old_program_does_not_run_on_a_migrated_volume(images: Images, tmp_path:
         servers.wait_redundant("app", "w")
         until(lambda: "board.service" in read_record(servers, "n1"), SLOW_TIMEOUT, "the record", every=1)
 
+        prevent_copies(servers, "n2")
         install_board(servers, "n1", 2)
         servers["n1"].run("systemctl restart board")
         wait_served(servers, 2)
