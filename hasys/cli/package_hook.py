@@ -45,7 +45,8 @@ def _begin(config: NodeConfig, pids: list[int], incoming: list[str]) -> None:
     versions.warn_of_network(incoming)
     if pids and os.environ.get(_ACTION_VARIABLE) == "configure":
         versions.wrap_scripts(pids[0], lambda name: hook_command(config, f"configured --package {name}"), _translate)
-    elif pids and os.environ.get(_ACTION_VARIABLE) == "install":
+    # If a program other than its front end has the lock, dpkg will give up without its last hook.
+    elif pids and os.environ.get(_ACTION_VARIABLE) == "install" and set(find_frontend()) <= set(pids):
         versions.allow_starts(pids[0])
 
 

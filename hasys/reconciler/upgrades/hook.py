@@ -42,7 +42,7 @@ class VersionHook:
         for scope in self._scopes:
             with self._tracking(scope) as tracker:
                 has_data = bool(self._started[scope.name])
-                if is_alone:  # Otherwise the announcement may be that of another dnf, which is still at work.
+                if is_alone or not has_data:  # Otherwise it may be the announcement of a run that is still at work.
                     tracker.retract(has_data=has_data)
                 tracker.observe(self._packages[scope.name], has_data=has_data, begins_run=begins_run)
         # A cache or a package database that cannot be read seems empty, and the files may be the only ones.

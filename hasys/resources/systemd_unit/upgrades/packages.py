@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.model.package_versions import compare_versions
 from hasys.resources.systemd_unit.upgrades.scope import Scope
 from hasys.resources.systemd_unit.upgrades.versions import Installed
 from hasys.util import commands, systemd
@@ -94,15 +95,19 @@ def read_file(file: str) -> Installed:
 
 def list_archives(pid: int) -> dict[str, str]:
     """Return the archive of each package that this ``dpkg -i`` will install. It tells its hooks nothing about them."""
+    words = os.fsdecode(read_or_empty(Path(f"/proc/{pid}/cmdline"))).split("\0")[1:]
+    is_recursive = any(word == "--recursive" or (re.fullmatch(r"-[A-Za-z]+", word) and "R" in word) for word in words)
     files = list[Path]()
-    for word in os.fsdecode(read_or_empty(Path(f"/proc/{pid}/cmdline"))).split("\0")[1:]:
-        if word and not word.startswith("-"):
-            path = Path(f"/proc/{pid}/cwd", word)
-            if path.suffix == ".deb" and not path.exists():  # dpkg will give up at once, without its last hook.
-                return {}
-            files += sorted(path.rglob("*.deb")) if path.is_dir() else [path]
-    # Opening a pipe would take the archive away from dpkg.
-    return {name: str(file) for file in files if file.is_file() and (name := _query_archive(str(file), "${Package}"))}
+    for path in (Path(f"/proc/{pid}/cwd", word) for word in words if word and not word.startswith("-")):
+        if path.suffix == ".deb" and not path.exists():  # dpkg will give up at once, without its last hook.
+            return {}
+        files += sorted(path.rglob("*.deb")) if is_recursive and path.is_dir() else [path]
+    archives, versions = dict[str, str](), dict[str, str]()
+    for file in (str(path) for path in files if path.is_file()):  # Opening a pipe would take it away from dpkg.
+        name, _, version = _query_archive(file, "${Package} ${Version}").partition(" ")
+        if name and compare_versions(version, versions.get(name, version)) >= 0:
+            archives[name], versions[name] = file, version
+    return archives
 
 
 def _query_archive(file: str, template: str) -> str:

@@ -178,8 +178,10 @@ class Tracker:
             if has_data and installed:
                 with self._editing(own) as data:  # The group may have been on another node meanwhile.
                     for name, package in installed.items():
-                        if name in data and data[name].is_announced:
-                            data[name] = own.announced[name]
+                        old = own.announced[name]
+                        # If a script has finished since, the announcement is a later one of another node.
+                        if name in data and data[name].is_announced and data[name].configured == old.configured:
+                            data[name] = old
                             if name in upgraded:
                                 data[name] = data[name].meet(package.version, packages.digest_scripts(name, package))
             own.announced = {name: own.announced[name] for name in installed.keys() - upgraded if not has_data}

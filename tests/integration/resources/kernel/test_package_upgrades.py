@@ -24,6 +24,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("apt-get")
 
 OLD = {"ledger": "1.0-1"}
 START = "deb-systemd-invoke start ledger.service"
+DIE = 'if [ -n "$POWER_FAILS" ]; then kill -KILL $PPID; exit; fi'
 
 
 @pytest.fixture
@@ -114,6 +115,41 @@ def test_dpkg_install_that_migrates_nothing_excludes_no_version(site: Site, node
     os.truncate(damaged := site.publish("3.0-1"), damaged.stat().st_size - 20)
     n1.sh(f"! dpkg -i {damaged} /etc/hostname; ! dpkg -i {site.publish('4.0-1')} /missing.deb")
     assert n2.request(ADMIT, may_install=False).problem == ""
+
+
+def test_dpkg_install_that_finds_a_lock_records_nothing(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    with (n1.root / "var/lib/dpkg/lock-frontend").open("a") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)
+        n1.sh(f"! dpkg -i {site.publish('2.0-1')}")
+    assert n2.request(ADMIT, may_install=False).problem == ""
+
+
+def test_dpkg_install_records_the_highest_of_two_versions(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    n1.sh(f"POWER_FAILS=1 dpkg -iG {site.publish('1.10-1', DIE)} {site.publish('1.9-1')}", check=False)
+    assert "1.10-1" in n2.request(ADMIT, may_install=False).problem
+
+
+def test_node_does_not_take_back_the_announcement_of_another(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, n2 = nodes
+    n1.sh(f"POWER_FAILS=1 dpkg -i {site.publish('2.0-1', DIE)}", check=False)
+    assert take_over(n1, n2) == ""
+    n2.sh(f"POWER_FAILS=1 dpkg -i {site.publish('3.0-1', DIE)}", check=False)
+    n2.stop_unit()
+    assert has_message(n1.request(ADMIT, may_install=False).problem, "upgrades.too_old")
+
+
+def test_downgrade_without_the_data_does_not_take_back_an_announcement(site: Site, nodes: tuple[Node, Node]) -> None:
+    n1, _ = nodes
+    n1.sh(f"POWER_FAILS=1 dpkg -i {site.publish('2.0-1', DIE)}", check=False)
+    n1.stop_unit()
+    # apt refuses to work until an interrupted dpkg has been repaired, so this stands in for it.
+    apt = "import fcntl, os, sys; fcntl.lockf(lock := open(sys.argv[1], 'a'), fcntl.LOCK_EX); os.system(sys.argv[2])"
+    downgrade = f"DPKG_FRONTEND_LOCKED=1 dpkg -i {site.repository}/ledger_1.0-1.deb"
+    n1.sh(f'{sys.executable} -c "{apt}" /var/lib/dpkg/lock-frontend "{downgrade}"')
+    assert n1.package.startswith("1.0-1")
+    assert has_message(n1.request(ADMIT, may_install=False).problem, "upgrades.too_old")
 
 
 def test_dpkg_install_keeps_a_helper_of_the_administrator(site: Site, nodes: tuple[Node, Node]) -> None:
