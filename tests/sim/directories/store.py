@@ -136,9 +136,13 @@ class FakeAgent:
             return self._process.later(REQUEST_TIMEOUT_SECONDS, partial(on_response, StoreResponse()))
         if store.alone:
             allowed = store.may_continue(self._node, self._epoch)
-            allowed = allowed and not (
-                isinstance(change, Begin) and self._node in store.gave_back and self._node != store.taken_over_by
+            reports_own_set = (
+                isinstance(change, Report)
+                and change.copies.generation > generation
+                and store.copy_set.writer == self._node
             )
+            if (isinstance(change, Begin) or reports_own_set) and self._node != store.taken_over_by:
+                allowed = allowed and self._node not in store.gave_back
             return self._process.later(
                 0.01 if allowed else REQUEST_TIMEOUT_SECONDS,
                 partial(on_response, StoreResponse(standalone=allowed)),

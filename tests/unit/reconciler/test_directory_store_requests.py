@@ -102,6 +102,61 @@ async def test_set_is_handed_back_when_group_moves_and_not_retaken_without_leade
     assert (await harness.handler.handle(begin, None, 4)).alone
 
 
+DECIDED_ALONE = replace(DELEGATED_SET, begun=73, generation=73)
+"""The set after n1 has restarted without the store. The next worker starts with a report of it."""
+
+
+async def lose_the_return_of_the_set(data_dir):
+    """Return a harness without a leader, whose request to give the set back may still be applied."""
+    async with anyio.create_task_group() as tasks:
+        harness = HandlerHarness(data_dir, tasks)
+
+        async def lose_leader(request, timeout):
+            harness.has_leader, harness.assigned_node = False, "n1"
+            raise Unavailable("no leader")
+
+        harness.change_copy_set = lose_leader
+        harness.handler.reconcile(State(Role.RECEIVING, "a", ReplicaMetadata("d", DECIDED_ALONE, since=9)))
+    return harness
+
+
+async def test_start_with_a_report_does_not_withdraw_a_return(tmp_path):
+    harness = await lose_the_return_of_the_set(tmp_path)
+    reply = await harness.handler.handle(control_protocol.StoreRequest(1, Report(DECIDED_ALONE, 7), 9), None, 5)
+    assert not reply.alone
+    assert has_message(reply.refused, "agent_directory.move_pending")
+
+
+async def test_accepted_report_of_a_starting_worker_does_not_withdraw_a_return(tmp_path):
+    """The store would still apply the delayed return, because the report does not begin a new term."""
+    harness = await lose_the_return_of_the_set(tmp_path)
+    del harness.change_copy_set
+    harness.has_leader, harness.record = True, replace(DECIDED_ALONE, generation=74)
+    await harness.handler.handle(control_protocol.StoreRequest(1, Report(DECIDED_ALONE, 7), 9), None, 5)
+    harness.has_leader = False
+    assert not (await harness.handler.handle(control_protocol.StoreRequest(2, Begin("a", "new"), 74), None, 5)).alone
+
+
+@pytest.mark.parametrize(("is_stored", "is_dead"), [(True, False), (False, False), (True, True)])
+async def test_return_ends_when_the_store_has_the_term_of_a_takeover(tmp_path, is_stored, is_dead):
+    """The leader may read the takeover from the replica's status, and then refuses the primary's report as outdated."""
+    harness = await lose_the_return_of_the_set(tmp_path)
+    taken_over = replace(DELEGATED_SET, epoch=6, begun=139, generation=140)
+    if is_stored:
+        harness.record = taken_over
+    harness.handler._is_idle = lambda state: is_dead
+    harness.handler.reconcile(State(Role.WRITING, "a", copies=taken_over))
+    reply = await harness.handler.handle(control_protocol.StoreRequest(1, Begin("a", "new"), 140), None, 6)
+    assert reply.alone == (is_stored and not is_dead)
+
+
+async def test_return_of_an_earlier_term_does_not_stop_the_restart_of_a_node_that_took_over(tmp_path):
+    harness = await lose_the_return_of_the_set(tmp_path)
+    harness.record = replace(DELEGATED_SET, writer="n2", epoch=5, begun=75, generation=75)
+    taken_over = replace(DELEGATED_SET, members={"n1": "a"}, epoch=6, begun=139, generation=203)
+    assert (await harness.handler.handle(control_protocol.StoreRequest(1, Report(taken_over, 75), 75), None, 6)).alone
+
+
 @pytest.mark.parametrize("obstacle", ["new leader", "lost request"])
 @pytest.mark.parametrize("worker_start_seconds", [0.1, 10.0])
 async def test_set_is_handed_back_although_the_next_worker_starts_meanwhile(tmp_path, obstacle, worker_start_seconds):
@@ -250,6 +305,15 @@ async def test_primary_that_begins_without_the_other_replica_sets_the_flag(tmp_p
     harness.has_leader = has_leader
     await harness.handler.handle(control_protocol.StoreRequest(1, Begin("a", "new"), 10), None, 4)
     assert harness.arbiter_writes == [True]
+
+
+@pytest.mark.parametrize(("generation", "writes"), [(9, [True]), (73, [])], ids=["start", "running primary"])
+async def test_primary_that_starts_with_a_report_sets_the_flag(tmp_path, generation, writes):
+    harness = takeover_harness(tmp_path)
+    harness.has_leader, harness.record = False, DELEGATED_SET
+    report = Report(replace(DELEGATED_SET, members={"n1": "a"}, generation=73), 7)
+    assert (await harness.handler.handle(control_protocol.StoreRequest(1, report, generation), None, 4)).alone
+    assert harness.arbiter_writes == writes
 
 
 @pytest.mark.parametrize(("stored_generation", "may_start"), [(9, True), (9 + SUPERSEDE_GENERATION_STEP, False)])

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 import anyio
 from anyio import to_thread
@@ -47,6 +48,15 @@ PEER_REPORT_SECONDS = 3.0
 """The time within which the other node reports the status of its replica once the nodes are connected."""
 
 
+def _is_start(query: control_protocol.StoreRequest) -> bool:
+    """Return whether the worker becomes the primary if it is told to decide alone.
+
+    A starting worker first reports a set that is newer than the one it was given. A primary reports its current set.
+    """
+    change = query.change
+    return isinstance(change, Begin) or (isinstance(change, Report) and change.copies.generation > query.generation)
+
+
 class StoreRequestHandler:
     """Handles the requests of one group's worker to change the in-sync set."""
 
@@ -75,6 +85,8 @@ class StoreRequestHandler:
         self._is_giving_back = False
         self._give_back_state: State | None = None
         """The latest state whose metadata may be given back. A start or a decision made alone voids it."""
+        self._stored_term = 0
+        """The ``begun`` value of this node's last term as the primary that the store is known to have."""
         self._first_refusal = -1, 0.0
         """The epoch, and the time at which the store first refused this node's rebooted replica in it."""
         self._may_be_standalone = context.local.can_take_over
@@ -92,7 +104,7 @@ class StoreRequestHandler:
 
         If neither is possible, the answer is empty and the worker repeats the request.
         """
-        if isinstance(query.change, Begin):  # That state would keep showing a worker that does not write.
+        if _is_start(query):  # That state would keep showing a worker that does not write.
             self._give_back_state = None
         self._open_requests += 1
         try:
@@ -113,26 +125,7 @@ class StoreRequestHandler:
             return control_protocol.StoreReply(query.number)
         is_overridden = context.is_overridden(self._group)
         if is_overridden or (context.local.is_two_node and not context.has_leader()):
-            if isinstance(change, Begin) and not is_overridden and self._markers.is_given():
-                reason = msg(
-                    "agent_directory.move_pending",
-                    "the group was moving to the other node; it starts when the nodes can reach each other",
-                )
-                return control_protocol.StoreReply(query.number, refused=reason)
-            if (
-                not isinstance(change, Begin)
-                and not is_overridden
-                and (reply := self._check_ownership(query, previous))
-            ):
-                return reply
-            if isinstance(change, Begin) and not await self._set_standalone_if_alone(self._newest_set(state)):
-                return control_protocol.StoreReply(query.number)
-            self._may_have_local_changes, self._give_back_state = True, None
-            if not isinstance(change, Add | Report):
-                self._markers.clear_reported()
-                self._decisions_alone += 1
-                self._decided_alone_from = query.generation
-            return control_protocol.StoreReply(query.number, alone=True)
+            return await self._decide_alone(query, state, is_overridden=is_overridden)
         primary_epoch = previous.epoch if previous is not None and previous.writer == context.local.node else 0
         epoch = (
             epoch or primary_epoch if isinstance(change, Begin) else primary_epoch or epoch
@@ -155,15 +148,48 @@ class StoreRequestHandler:
         )
         if isinstance(change, Begin) and await self._is_refusal_temporary(change, answer, epoch):
             return control_protocol.StoreReply(query.number)
-        if isinstance(change, Begin | Report) and not response.refused:
-            if decisions == self._decisions_alone:  # A late response may predate a decision that was made alone.
-                self._may_have_local_changes = False
-                self._mark_reported()
+        is_current = decisions == self._decisions_alone  # A late response may predate a decision that was made alone.
+        if isinstance(change, Begin | Report) and not response.refused and is_current:
+            self._may_have_local_changes = False
+            self._mark_reported()
+        if isinstance(change, Begin) and not response.refused:
             await to_thread.run_sync(self._markers.clear_given)
-            if isinstance(change, Begin) and not await self._set_standalone_if_alone(in_sync_set_of(response.copies)):
+            if not await self._set_standalone_if_alone(in_sync_set_of(response.copies)):
                 return control_protocol.StoreReply(query.number)
         self._record_membership_events(previous, answer, state)
         return answer
+
+    async def _decide_alone(
+        self, query: control_protocol.StoreRequest, state: State | None, *, is_overridden: bool
+    ) -> control_protocol.StoreReply:
+        """Tell the worker to apply its request without the store, if this node may do that."""
+        change, is_start = query.change, _is_start(query)
+        if is_start:
+            if not is_overridden and self._may_have_given_back(change):
+                reason = msg(
+                    "agent_directory.move_pending",
+                    "the group was moving to the other node; it starts when the nodes can reach each other",
+                )
+                return control_protocol.StoreReply(query.number, refused=reason)
+            in_sync_set = change.copies if isinstance(change, Report) else self._newest_set(state)
+            if not await self._set_standalone_if_alone(in_sync_set):
+                return control_protocol.StoreReply(query.number)
+        elif not is_overridden and (reply := self._check_ownership(query, state.copies if state is not None else None)):
+            return reply
+        self._may_have_local_changes, self._give_back_state = True, None
+        if is_start or not isinstance(change, Add | Report):
+            self._markers.clear_reported()
+            self._decisions_alone += 1
+            self._decided_alone_from = query.generation
+        return control_protocol.StoreReply(query.number, alone=True)
+
+    def _may_have_given_back(self, start: Change) -> bool:
+        """Return whether this node has asked to return the set with which the worker wants to start.
+
+        A set that is newer than that of another primary comes from a takeover, which followed any return.
+        """
+        has_taken_over = isinstance(start, Report) and self._cached_record().writer != self._context.local.node
+        return not has_taken_over and self._markers.is_given()
 
     # ------------------------------------------------------------ a start on an unusable replica
     def may_other_node_start(self) -> bool:
@@ -373,6 +399,7 @@ class StoreRequestHandler:
         if state is not None:
             self._update_local_in_sync_flag(state)
             self._mark_upgraded_primary(state)
+            self._end_earlier_return(state)
         if self._pending_give_back_request(state) is not None:
             if state is not None and state.role == Role.RECEIVING:
                 self._give_back_state = state
@@ -385,6 +412,18 @@ class StoreRequestHandler:
         is_due = state.role == Role.WRITING and cache.level >= cluster_level.STEP_ASIDE and self._markers.is_untracked()
         if is_due and state.copies == self._cached_record() and self.is_known_to_store(state):
             self._markers.mark_reported(cache.cluster_generation)
+
+    def _end_earlier_return(self, state: State) -> None:
+        """Forget a return once the store has the term that this node began without it, in a takeover."""
+        if state.role != Role.WRITING or state.copies is None or state.copies.begun == self._stored_term:
+            return
+        record = self._cached_record()
+        is_stored = (record.writer, record.begun) == (self._context.local.node, state.copies.begun)
+        if is_stored and not self._is_idle(state):  # The state of a dead worker may precede a new return.
+            with suppress(OSError):  # The next state repeats the attempt.
+                if self._markers.is_given():
+                    self._markers.clear_given()
+                self._stored_term = record.begun
 
     def _is_peer_back_in_sync(self, state: State | None) -> bool:
         """Return whether the primary's set has the other replica, and is newer than the last request to drop it.
