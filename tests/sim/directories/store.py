@@ -49,8 +49,8 @@ class FakeStore:
         """Whether quorum is lost. The holder of the ownership token may then continue without it."""
         self.token_holder = ""
         """The node that had the group when quorum was lost."""
-        self.gave_back: set[str] = set()
-        """The nodes that have asked to give the in-sync set back and have not begun through the store since.
+        self.gave_back: dict[str, int] = {}
+        """The term whose in-sync set each node has asked to give back, unless it has begun through the store since.
 
         A real agent persists this fact on disk.
         """
@@ -83,7 +83,7 @@ class FakeStore:
         if isinstance(change, Add | Begin):
             self.arbiter_marks.clear()
         if isinstance(change, Begin):
-            self.gave_back.discard(node)
+            self.gave_back.pop(node, None)
             self.taken_over_by = ""
         self._on_change(process, change, before)
         return StoreResponse(self.copy_set)
@@ -136,13 +136,11 @@ class FakeAgent:
             return self._process.later(REQUEST_TIMEOUT_SECONDS, partial(on_response, StoreResponse()))
         if store.alone:
             allowed = store.may_continue(self._node, self._epoch)
-            reports_own_set = (
-                isinstance(change, Report)
-                and change.copies.generation > generation
-                and store.copy_set.writer == self._node
+            is_start = isinstance(change, Begin) or (
+                isinstance(change, Report) and change.copies.generation > generation
             )
-            if (isinstance(change, Begin) or reports_own_set) and self._node != store.taken_over_by:
-                allowed = allowed and self._node not in store.gave_back
+            if is_start and self._node != store.taken_over_by:
+                allowed = allowed and store.gave_back.get(self._node, -1) < store.copy_set.begun
             return self._process.later(
                 0.01 if allowed else REQUEST_TIMEOUT_SECONDS,
                 partial(on_response, StoreResponse(standalone=allowed)),

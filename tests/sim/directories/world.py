@@ -402,8 +402,8 @@ class World:
             and last_primary.is_reachable()
             and last_primary.receiver is not None
         ):
-            store.gave_back.add(last_primary.name)
             change = copy_set.build_give_back_request(last_primary.metadata_dir.current.metadata)
+            store.gave_back[last_primary.name] = change.copies.begun
             delay = 0 if store.reliable else self.rng.choice((0, 0, 0.3, 3))
             commit = partial(store.commit, last_primary.process, last_primary.name, 0, change, 0)
             self.clock.at(self.clock.now + delay, lambda: None if store.alone else commit())

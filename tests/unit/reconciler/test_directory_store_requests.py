@@ -137,24 +137,28 @@ async def test_accepted_report_of_a_starting_worker_does_not_withdraw_a_return(t
     assert not (await harness.handler.handle(control_protocol.StoreRequest(2, Begin("a", "new"), 74), None, 5)).alone
 
 
-@pytest.mark.parametrize(("is_stored", "is_dead"), [(True, False), (False, False), (True, True)])
-async def test_return_ends_when_the_store_has_the_term_of_a_takeover(tmp_path, is_stored, is_dead):
-    """The leader may read the takeover from the replica's status, and then refuses the primary's report as outdated."""
+@pytest.mark.parametrize("writer", ["n1", "n2"])
+@pytest.mark.parametrize(("stored_term", "may_start"), [(5, False), (73, False), (75, True)])
+@pytest.mark.parametrize("change", [Begin("a", "new"), Report(replace(DECIDED_ALONE, generation=203), 7)])
+async def test_return_ends_when_the_store_has_a_later_term(tmp_path, writer, stored_term, may_start, change):
+    """A node that takes over later sends no Begin to the store. After a power loss, its cache may be outdated."""
     harness = await lose_the_return_of_the_set(tmp_path)
-    taken_over = replace(DELEGATED_SET, epoch=6, begun=139, generation=140)
-    if is_stored:
-        harness.record = taken_over
-    harness.handler._is_idle = lambda state: is_dead
-    harness.handler.reconcile(State(Role.WRITING, "a", copies=taken_over))
-    reply = await harness.handler.handle(control_protocol.StoreRequest(1, Begin("a", "new"), 140), None, 6)
-    assert reply.alone == (is_stored and not is_dead)
+    harness.record = replace(DELEGATED_SET, writer=writer, begun=stored_term, generation=stored_term)
+    reply = await harness.handler.handle(control_protocol.StoreRequest(1, change, stored_term), None, 6)
+    assert reply.alone == may_start
 
 
-async def test_return_of_an_earlier_term_does_not_stop_the_restart_of_a_node_that_took_over(tmp_path):
-    harness = await lose_the_return_of_the_set(tmp_path)
-    harness.record = replace(DELEGATED_SET, writer="n2", epoch=5, begun=75, generation=75)
-    taken_over = replace(DELEGATED_SET, members={"n1": "a"}, epoch=6, begun=139, generation=203)
-    assert (await harness.handler.handle(control_protocol.StoreRequest(1, Report(taken_over, 75), 75), None, 6)).alone
+@pytest.mark.parametrize(("change", "may_start"), [(Begin("a", "new"), False), (Report(DECIDED_ALONE, 7), True)])
+async def test_marker_of_an_earlier_release_keeps_its_meaning(tmp_path, change, may_start):
+    """It names no term, and may have outlasted a takeover."""
+    harness, marker = HandlerHarness(tmp_path), HandoverMarkers(tmp_path, tmp_path, "shop").given
+    marker.parent.mkdir()
+    marker.touch()
+    harness.has_leader = False
+    assert (await harness.handler.handle(control_protocol.StoreRequest(1, change, 9), None, 4)).alone == may_start
+    harness.has_leader = True
+    await harness.handler.handle(control_protocol.StoreRequest(2, Report(DECIDED_ALONE, 7), 73), None, 4)
+    assert not marker.exists()
 
 
 @pytest.mark.parametrize("obstacle", ["new leader", "lost request"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from pathlib import Path
 
@@ -18,16 +19,17 @@ class HandoverMarkers:
         """Exists from just before the set is given back until the store accepts this node as primary."""
         self._reported = run_dir / "directories" / f"{group}.reported"
 
-    def mark_given(self) -> None:
-        """Keep this node from starting alone. Raises ``OSError``."""
+    def mark_given(self, term: int) -> None:
+        """Keep this node from starting alone. ``term`` is the set's ``begun`` value. Raises ``OSError``."""
         ensure_private_directory(self.given.parent)
-        records.write(self.given, b"")
+        records.write(self.given, b"%d" % term)
 
-    def is_given(self) -> bool:
+    def given_term(self) -> float | None:
+        """Return the term of the set that was given back, or None. The empty marker of release 0.5.0 counts as 0."""
         try:
-            return records.read(self.given, bytes) is not None
+            return records.read(self.given, lambda content: int(content or b"0"))
         except (records.Damaged, OSError):
-            return True
+            return math.inf
 
     def clear_given(self) -> None:
         """Call this when the store has accepted this node as primary. Raises ``OSError``."""

@@ -21,7 +21,7 @@ async def give_back(
     if record.writer != node or not markers.is_reported(cluster_generation):
         return
     if record.kept:
-        markers.mark_given()
+        markers.mark_given(record.begun)
         change = api.ChangeCopySetRequest.GiveBack(copies=record)
         await client.change_copy_set(api.ChangeCopySetRequest(node=node, group=name, give_back=change))
     # A leader trusts only the reports that it has received itself. The marker shows that the last one hides nothing.

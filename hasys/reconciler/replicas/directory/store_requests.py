@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 import anyio
 from anyio import to_thread
@@ -85,8 +84,6 @@ class StoreRequestHandler:
         self._is_giving_back = False
         self._give_back_state: State | None = None
         """The latest state whose metadata may be given back. A start or a decision made alone voids it."""
-        self._stored_term = 0
-        """The ``begun`` value of this node's last term as the primary that the store is known to have."""
         self._first_refusal = -1, 0.0
         """The epoch, and the time at which the store first refused this node's rebooted replica in it."""
         self._may_be_standalone = context.local.can_take_over
@@ -148,13 +145,13 @@ class StoreRequestHandler:
         )
         if isinstance(change, Begin) and await self._is_refusal_temporary(change, answer, epoch):
             return control_protocol.StoreReply(query.number)
-        is_current = decisions == self._decisions_alone  # A late response may predate a decision that was made alone.
-        if isinstance(change, Begin | Report) and not response.refused and is_current:
-            self._may_have_local_changes = False
-            self._mark_reported()
-        if isinstance(change, Begin) and not response.refused:
-            await to_thread.run_sync(self._markers.clear_given)
-            if not await self._set_standalone_if_alone(in_sync_set_of(response.copies)):
+        if isinstance(change, Begin | Report) and not response.refused:
+            if decisions == self._decisions_alone:  # A late response may predate a decision that was made alone.
+                self._may_have_local_changes = False
+                self._mark_reported()
+            if isinstance(change, Begin) or not _is_start(query):  # A starting worker reports a term that has ended.
+                await to_thread.run_sync(self._markers.clear_given)
+            if isinstance(change, Begin) and not await self._set_standalone_if_alone(in_sync_set_of(response.copies)):
                 return control_protocol.StoreReply(query.number)
         self._record_membership_events(previous, answer, state)
         return answer
@@ -184,12 +181,11 @@ class StoreRequestHandler:
         return control_protocol.StoreReply(query.number, alone=True)
 
     def _may_have_given_back(self, start: Change) -> bool:
-        """Return whether this node has asked to return the set with which the worker wants to start.
-
-        A set that is newer than that of another primary comes from a takeover, which followed any return.
-        """
-        has_taken_over = isinstance(start, Report) and self._cached_record().writer != self._context.local.node
-        return not has_taken_over and self._markers.is_given()
+        """Return whether this node has asked to return the set, and the store may have no later term."""
+        term = self._markers.given_term()
+        if term == 0:  # An earlier release left the marker, possibly before a takeover that the report would show.
+            return isinstance(start, Begin)
+        return term is not None and term >= self._cached_record().begun
 
     # ------------------------------------------------------------ a start on an unusable replica
     def may_other_node_start(self) -> bool:
@@ -399,7 +395,6 @@ class StoreRequestHandler:
         if state is not None:
             self._update_local_in_sync_flag(state)
             self._mark_upgraded_primary(state)
-            self._end_earlier_return(state)
         if self._pending_give_back_request(state) is not None:
             if state is not None and state.role == Role.RECEIVING:
                 self._give_back_state = state
@@ -412,18 +407,6 @@ class StoreRequestHandler:
         is_due = state.role == Role.WRITING and cache.level >= cluster_level.STEP_ASIDE and self._markers.is_untracked()
         if is_due and state.copies == self._cached_record() and self.is_known_to_store(state):
             self._markers.mark_reported(cache.cluster_generation)
-
-    def _end_earlier_return(self, state: State) -> None:
-        """Forget a return once the store has the term that this node began without it, in a takeover."""
-        if state.role != Role.WRITING or state.copies is None or state.copies.begun == self._stored_term:
-            return
-        record = self._cached_record()
-        is_stored = (record.writer, record.begun) == (self._context.local.node, state.copies.begun)
-        if is_stored and not self._is_idle(state):  # The state of a dead worker may precede a new return.
-            with suppress(OSError):  # The next state repeats the attempt.
-                if self._markers.is_given():
-                    self._markers.clear_given()
-                self._stored_term = record.begun
 
     def _is_peer_back_in_sync(self, state: State | None) -> bool:
         """Return whether the primary's set has the other replica, and is newer than the last request to drop it.
@@ -472,7 +455,7 @@ class StoreRequestHandler:
         try:
             await self.wait_for_takeover_report()
             while (change := self._pending_give_back_request(self._give_back_state)) is not None:
-                await to_thread.run_sync(self._markers.mark_given)
+                await to_thread.run_sync(self._markers.mark_given, change.copies.begun)
                 query = control_protocol.StoreRequest(0, change, 0)
                 request = message_conversion.to_store_request(query, self._context.local.node, self._group, 0)
                 try:

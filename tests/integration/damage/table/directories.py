@@ -203,8 +203,8 @@ FILES = [
     *record_files(
         "data/directories/shop.given",
         ("reconciler/replicas/directory/handover_markers.py:mark_given",),
-        lambda root, _: HandoverMarkers(root / "data", root / "run", "shop").mark_given(),
-        lambda root: HandoverMarkers(root / "data", root / "run", "shop").is_given(),
+        lambda root, _: HandoverMarkers(root / "data", root / "run", "shop").mark_given(7),
+        lambda root: HandoverMarkers(root / "data", root / "run", "shop").given_term(),
     ),
     _replica_file(
         "data/.hasys/lists",
