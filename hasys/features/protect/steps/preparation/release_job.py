@@ -220,7 +220,7 @@ class ReleaseJob:
         return [*(_name_programs(lag) if is_newer else ()), *map(" ".join, packages.items())]
 
     def _plan(self, blueprint: Blueprint) -> FilePlan:
-        blueprint = release_copy.with_local_owners(blueprint)
+        blueprint = release_packages.without_foreign_files(release_copy.with_local_owners(blueprint))
         # Since the survey, a directory may have become replicated, or the difference of a file may have been accepted.
         keys = (item.key for item in self._group.status.comparison.acceptances)
         accepted = (os.path.realpath(key.removeprefix("file:")) for key in keys if key.startswith("file:"))

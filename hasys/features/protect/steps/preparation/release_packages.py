@@ -6,15 +6,18 @@ import threading
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from hasys.features.protect.steps.preparation.blueprint import Software
-from hasys.features.protect.steps.preparation.inventory import Inventory, read_platform
+from hasys.features.protect.steps.preparation.blueprint import FILE, Blueprint, Entry, Software
+from hasys.features.protect.steps.preparation.entries import CONFIG_TREES
+from hasys.features.protect.steps.preparation.inventory import Inventory, read_inventory, read_platform
 from hasys.features.protect.steps.preparation.package_units import has_daemon, list_applications
 from hasys.features.protect.steps.preparation.survey import CRON_FILE
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.package_versions import compare_versions
 from hasys.reconciler.upgrades import installer
 from hasys.resources.systemd_unit.upgrades.packages import read_installed
 from hasys.resources.systemd_unit.upgrades.scope import Scope
@@ -100,6 +103,31 @@ def list_upgraded(inventory: Inventory, names: Collection[str], differing: Colle
         found.update(with_companions(inventory, added, differing, since))
         added = {other for name in found for other in bound[name]} - found
     return sorted(found)
+
+
+def without_foreign_files(blueprint: Blueprint) -> Blueprint:
+    """Return a blueprint that writes no file of a package that is newer here, or belongs to another platform.
+
+    A plan replaces no such file, but would add those that this node's version has dropped, and take them for new code.
+    """
+
+    def is_packaged(entry: Entry) -> bool:
+        return entry.type == FILE and bool(entry.package) and not entry.path.startswith(CONFIG_TREES)
+
+    if not (names := {entry.package for entry in blueprint.entries if is_packaged(entry)}):
+        return blueprint
+    offered = {package.name: package.version for package in blueprint.software.packages}
+    installed, is_same_platform = read_inventory().packages, blueprint.software.platform == read_platform()
+
+    def is_foreign(name: str) -> bool:
+        order = compare_versions(installed[name].version, offered.get(name, "")) if name in installed else -1
+        return order > 0 if is_same_platform else order != 0
+
+    foreign = set(filter(is_foreign, names))
+    entries = (
+        e._replace(is_required=False) if is_packaged(e) and e.package in foreign else e for e in blueprint.entries
+    )
+    return replace(blueprint, entries=tuple(entries))
 
 
 def find_missing(software: Software) -> dict[str, str]:
