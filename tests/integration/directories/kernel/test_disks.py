@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import subprocess
+import tempfile
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tests.support.directories.environment import create_environment, snapshot_tree, wait_until
+from tests.support.directories.environment import NEVER_DROPPED, create_environment, snapshot_tree, wait_until
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -75,6 +77,57 @@ def test_application_gets_enospc_when_the_primary_disk_is_full(tmp_path: Path, k
         (n1.path / "short").write_bytes(b"x")
         assert set(env.store.replica_set.members) == {"n1", "n2"}
         assert set(env.assert_identical()) == {"short"}
+
+
+def _fill_disk(fd: int) -> None:
+    """Extend a file until its file system has no free block."""
+    for size in (1 << 20, 1 << 10):
+        with suppress(OSError):
+            for _ in range(2000):
+                os.posix_fallocate(fd, os.fstat(fd).st_size, size)
+        os.fsync(fd)
+    assert os.fstatvfs(fd).f_bavail == 0
+
+
+@pytest.mark.parametrize("full", ["primary", "standby"])
+def test_renames_on_a_full_disk_leave_identical_replicas(tmp_path: Path, full: str) -> None:
+    with create_environment(tmp_path, direct=True, **NEVER_DROPPED) as env:
+        n1, n2 = env.nodes
+        node = n1 if full == "primary" else n2
+        node.create_disk(20)
+        # A file without a name takes up space, but is not replicated.
+        with tempfile.TemporaryFile(dir=node.path) as filler:
+            env.start()
+            env.wait_in_sync(n1, n2)
+            numbered = [f"a/{number}" for number in range(50)]
+            expected = {name: name for name in ("a/plain", "a/new", "a/old", "a/moved", *numbered)}
+            for name in ("a", "b"):
+                (n1.path / name).mkdir()
+            for name in expected:
+                (n1.path / name).write_text(name)
+            env.assert_identical()
+            _fill_disk(filler.fileno())
+
+            def rename(source: str, target: str) -> None:
+                (n1.path / source).rename(n1.path / target)
+                expected[target] = expected.pop(source)
+
+            rename("a/plain", "a/renamed")
+            rename("a/moved", "b/moved")
+            rename("a/new", "a/old")
+            assert set(env.store.replica_set.members) == {"n1", "n2"}
+            assert set(env.assert_identical()) == {"a", "b", *expected}
+
+            errors = set()
+            for number, name in enumerate(numbered):  # These names need new blocks in the directory.
+                try:
+                    rename(name, f"b/{number:0250}")
+                except OSError as error:
+                    errors.add(error.errno)
+            assert errors == ({errno.ENOSPC} if node is n1 else set())
+            assert set(env.store.replica_set.members) == ({"n1", "n2"} if node is n1 else {"n1"})
+        assert set(env.assert_identical()) == {"a", "b", *expected}
+        assert {name: (n2.path / name).read_text() for name in expected} == expected
 
 
 def test_unmounted_disk_is_not_mistaken_for_an_empty_replica(tmp_path: Path) -> None:
