@@ -53,7 +53,8 @@ def test_redis_is_drained_only_without_lag_and_keeps_its_writes_after_a_recovery
         with pytest.raises(CommandFailed, match=pattern("promotable.behind_primary", node="n1")):
             cluster.hasys("drain", "n1", "--yes", timeout=TIMEOUT_SECONDS)
         assert service.is_promoted("n1")
-        cluster.machine("n1").run("redis-cli", "acl", "setuser", "default", "+@all")
+        # SYNC stays denied: a replica whose PSYNC has just failed would use it, and never learn the primary's offset.
+        cluster.machine("n1").run("redis-cli", "acl", "setuser", "default", "+psync")
         cluster.wait_running(service.group, "n2", TIMEOUT_SECONDS)
         cluster.hasys("undrain", "n1")
         assert not service.find_lost_writes(service.wait_settled())
