@@ -105,7 +105,8 @@ def _install_hasys(root: Path) -> None:
     site = home / "lib/python3.11/site-packages"
     if not (home / "pyvenv.cfg").exists():
         dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-        run(sys.executable, "-m", "pip", "install", "-q", f"--target={site}", *dependencies, timeout=_BUILD_TIMEOUT)
+        pip = sys.executable, "-m", "pip", "--python", "/usr/bin/python3.11"  # The host and the guests run Debian 12.
+        run(*pip, "install", "-q", f"--target={site}", *dependencies, timeout=_BUILD_TIMEOUT)
         run("chroot", str(root), "python3", "-m", "venv", "--without-pip", "/opt/hasys")
     run("cp", "-au", str(ROOT / "hasys"), str(site), timeout=_BUILD_TIMEOUT)
     run("chroot", str(root), "python3", "-m", "compileall", "-q", "/opt/hasys/lib", timeout=_BUILD_TIMEOUT)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import sys
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -116,8 +115,6 @@ systemctl daemon-reload
 def disk() -> None:
     if unmet := missing_prerequisite(shares_checkout=False):
         pytest.skip(unmet)
-    if sys.version_info[:2] != (3, 11):
-        pytest.skip("the libraries are installed for the guests' Python 3.11, so run the tests with that version")
     build_disk()
 
 
