@@ -7,6 +7,7 @@ import time
 from datetime import UTC, datetime
 
 import pytest
+from anyio import to_thread
 
 from hasys.config.state.quarantine import QuarantineEntry
 from hasys.model.errors import Refused
@@ -27,7 +28,7 @@ pytestmark = [
 async def quarantine(node: Node) -> QuarantineEntry:
     await node.replica.context.server.ensure_stopped()
     clear_quarantine(node)
-    node.replica.context.quarantine_writer.save_database_cluster("a test")
+    await to_thread.run_sync(node.replica.context.quarantine_writer.save_database_cluster, "a test")
     return only_entry(node)
 
 
