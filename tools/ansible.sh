@@ -4,7 +4,7 @@ set -eu
 cd "$(dirname "$0")/.."
 home=$VENV/ansible
 [ "$home/bin/ansible-lint" -nt tests/e2e/ansible/requirements.txt ] || {
-    python3 -m venv "$home"
+    "$VENV/bin/python" -m venv --clear "$home"
     "$home/bin/pip" install -q --disable-pip-version-check --require-hashes -r tests/e2e/ansible/requirements.txt
     touch "$home/bin/ansible-lint"
 }
