@@ -30,10 +30,7 @@ def test_advised_commands_bring_the_service_and_the_redundancy_back() -> None:
         until(lambda: " ".join(failover) in cluster.hasys("status", "-o", "json"), WAIT_SECONDS, "the advice")
         cluster.hasys(*failover, "--yes", timeout=WAIT_SECONDS)
         pair.wait_for_answers()
-        # The fence of the former Active has killed its agent, which runs the next command.
-        cluster.wait_now(
-            lambda status: not any(n.get("agentDown") for n in status["nodes"]), WAIT_SECONDS, "the agents"
-        )
+        cluster.wait_ready(WAIT_SECONDS)  # The fence has killed the agent that runs the next command.
         cluster.hasys("data", "rebuild", service.group, active, "--yes", timeout=WAIT_SECONDS)
         assert pair.settle() == (standby, active)
         assert "ReplicaDamaged" in cluster.hasys("events", "--limit", "200")
