@@ -11,14 +11,18 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused, TimedOut
 from hasys.model.replica_rebuild import RebuildRequest, no_other_primary_message
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import CallError, call_step
+from hasys.workflows.progress import ProgressCallback
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
 KINDS = ("Cluster", "Node", "Group", "PostgreSQL", "ReplicatedDirectory", "ReplicatedVolume")
 """The kinds of the objects that a plan needs."""
+AGENT_WAIT_SECONDS = 30.0
+"""How long a rebuild waits for the agent of its node, which restarts after the fence of a forced failover."""
 Replicated = pb.PostgreSQL | pb.ReplicatedDirectory
 
 
@@ -31,6 +35,15 @@ class RebuildPlan:
     source: str
     """The node that runs the group, from which the data is copied."""
     resources: tuple[str, ...]
+
+
+async def wait_for_agent(cluster: Client, node: str, on_progress: ProgressCallback) -> None:
+    """Return when the agent of ``node`` is running, or after :data:`AGENT_WAIT_SECONDS`."""
+    async for elapsed in Attempts(AGENT_WAIT_SECONDS):
+        if not any(view.name == node and view.agent_down for view in (await cluster.status()).nodes):
+            return
+        if not elapsed:
+            on_progress(msg("replica_rebuild.waiting_for_agent", "waiting for the agent of {node} to start", node=node))
 
 
 def plan_rebuild(objects: Sequence[pb.Object], group_name: str, node: str, names: Sequence[str]) -> RebuildPlan:

@@ -13,7 +13,7 @@ from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.workflows.replica_progress import reporting_progress
-from hasys.workflows.replica_rebuild import KINDS, RebuildPlan, plan_rebuild, run_rebuild
+from hasys.workflows.replica_rebuild import KINDS, RebuildPlan, plan_rebuild, run_rebuild, wait_for_agent
 
 
 @click.group("replica")
@@ -39,6 +39,7 @@ def rebuild(group: str, node: str, resources: Sequence[str], yes: bool, timeout:
     """
 
     async def fetch_plan(cluster: ClusterClient) -> RebuildPlan:
+        await wait_for_agent(cluster, node, partial(echo, err=True))
         objects = [obj for kind in KINDS for obj in (await cluster.list(kind)).objects]
         return plan_rebuild(objects, group, node, resources)
 

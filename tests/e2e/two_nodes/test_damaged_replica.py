@@ -29,8 +29,9 @@ def test_advised_commands_bring_the_service_and_the_redundancy_back() -> None:
         failover = ("failover", service.group, "--force", "--accept-loss", "--to", standby)
         until(lambda: " ".join(failover) in cluster.hasys("status", "-o", "json"), WAIT_SECONDS, "the advice")
         cluster.hasys(*failover, "--yes", timeout=WAIT_SECONDS)
+        rebuild = ("data", "rebuild", service.group, active)
+        until(lambda: " ".join(rebuild) in cluster.hasys("status", "-o", "json"), WAIT_SECONDS, "the next advice")
+        cluster.hasys(*rebuild, "--yes", timeout=WAIT_SECONDS)
         pair.wait_for_answers()
-        cluster.wait_ready(WAIT_SECONDS)  # The fence has killed the agent that runs the next command.
-        cluster.hasys("data", "rebuild", service.group, active, "--yes", timeout=WAIT_SECONDS)
         assert pair.settle() == (standby, active)
         assert "ReplicaDamaged" in cluster.hasys("events", "--limit", "200")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from hasys.api.schema.node_steps import group_steps
@@ -13,8 +15,10 @@ from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.replica_rebuild import RebuildRequest
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.replica_rebuild import plan_rebuild
+from hasys.workflows.replica_rebuild import AGENT_WAIT_SECONDS, plan_rebuild, wait_for_agent
+from tests.support.cli import virtual_time
 from tests.support.messages import has_message, pattern
 from tests.support.store.replica_views import build_views
 
@@ -80,6 +84,21 @@ def test_rebuild_is_refused(objects: list[pb.Object], group: str, node: str, cod
 def test_mistyped_resource_does_not_rebuild_the_others() -> None:
     with pytest.raises(HasysError, match=pattern("replica_rebuild.unknown_resource", name="bd")):
         plan_rebuild(cluster_objects(), "shop", "n2", ["bd"])
+
+
+@pytest.mark.parametrize("agent_start", [0, 7, 3600], ids=["running", "restarting after a fence", "stopped"])
+def test_rebuild_waits_briefly_for_the_agent_of_its_node(agent_start: float) -> None:
+    async def status() -> api.StatusResponse:
+        target = api.NodeView(name="n2", agent_down=virtual_time.now() < agent_start)
+        return api.StatusResponse(nodes=[api.NodeView(name="n1"), target, api.NodeView(name="n3", agent_down=True)])
+
+    async def measure() -> float:
+        await wait_for_agent(Mock(status=status), "n2", lines.append)
+        return virtual_time.now()
+
+    lines: list[str] = []
+    assert virtual_time.run(measure()) == pytest.approx(min(agent_start, AGENT_WAIT_SECONDS), abs=0.3)
+    assert len(lines) == bool(agent_start)
 
 
 def test_command_that_a_user_typed_is_not_a_request() -> None:

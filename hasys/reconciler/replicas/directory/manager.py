@@ -156,6 +156,10 @@ class DirectoryReplicaManager(ReplicaManager):
         """Return whether this node keeps a replica of the group's directories."""
         return group in self._workers
 
+    def is_secondary(self, group: str) -> bool:
+        """Return whether this node supervises a secondary replica of the group's directories."""
+        return group in self._workers and self._workers[group].is_secondary
+
     async def rebuild_replica(self, group: str) -> None:
         """Resync a secondary replica from the start, and return when it is complete. Raises ``HasysError``.
 

@@ -267,6 +267,11 @@ class ManagedReplica(ReplicaRecordClient):
         return peer and replace(peer, is_lost=False, is_sealed=self.record.sealed)
 
     @property
+    def is_following(self) -> bool:
+        """Whether the follower task is running and has a primary to follow."""
+        return not self._idle.is_set() and self._primary_to_follow() is not None
+
+    @property
     def upstream(self) -> Peer | None:
         """The primary that this replica follows or would follow."""
         return self._primary_to_follow()
@@ -351,7 +356,7 @@ class ManagedReplica(ReplicaRecordClient):
         The follower task does the work, so that it continues if the caller is cancelled and ends if the group moves
         here.
         """
-        if self._idle.is_set() or self._primary_to_follow() is None:
+        if not self.is_following:
             raise Refused(no_other_primary_message(self.ref.group, self._context.node))
         if self._rebuild is None:
             self._rebuild = _RebuildRequest()
@@ -521,7 +526,7 @@ class ManagedReplica(ReplicaRecordClient):
         status = pb.CopyStatus(state=replica_status.state.value)
         message = replica_status.message
         has_broken_data = replica_status.state is ReplicaState.BROKEN and not replica_status.has_invalid_settings
-        if has_broken_data and not self._idle.is_set() and self._primary_to_follow():
+        if has_broken_data and self.is_following:
             message = with_rebuild_advice(message, self.ref.group, self._context.node)
         set_reported_prose(status, message=message)
         if not self.record.is_undecided:
