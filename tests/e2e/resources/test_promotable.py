@@ -137,6 +137,7 @@ def test_precondition_of_the_guide_refuses_a_replica_whose_link_is_broken(redis:
     redis.until(lambda: "precondition replicating: sh: exit" in str(redis.latest_status()), "the monitor to fail")
     with pytest.raises(CommandFailed, match="precondition replicating"):
         redis.cluster.hasys("switchover", redis.group)
+    # SYNC stays denied, because a replica that connects with it never learns the primary's offset.
     primary.run("redis-cli", "acl", "setuser", "default", "+psync")
     assert redis.wait_settled() == active
     assert_has(redis, other(active), numbers)
