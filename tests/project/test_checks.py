@@ -37,7 +37,7 @@ def check(root, *args, **variables):
     """Return the exit status and the targets that ran."""
     command = [sys.executable, "-m", "tools.checks", *args]
     result = subprocess.run(command, cwd=root, env=ENVIRONMENT | variables, capture_output=True, text=True)
-    return result.returncode, re.findall(r"^ran (.*?)(?: -n 3 --dist loadfile)?$", result.stdout, re.M)
+    return result.returncode, re.findall(r"^ran (.*)", result.stdout, re.M)
 
 
 def test_release_check_continues_after_a_failure_and_then_repeats_only_that_step(project):

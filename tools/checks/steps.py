@@ -28,11 +28,10 @@ RELEASE = {
     "upgrade-0.3.0": "upgrade HASYS_OLD=5144097a",
     "upgrade-0.2.0": "upgrade HASYS_OLD=43edfad3 ARGS='-k rolling_upgrade_keeps'",
     "upgrade-0.1.0": "upgrade HASYS_OLD=72836f7e",
-    "deep": "deep HASYS_SAMPLE=1 ARGS='-n 3 --dist loadfile'",  # Otherwise its browser tests would run one at a time.
     **{
         suite: f"{suite} HASYS_SAMPLE=1"
         for suite in (
-            "long", "databases", "promotable", "modules", "shares", "monitoring", "sdk", "ansible",
+            "deep", "long", "databases", "promotable", "modules", "shares", "monitoring", "sdk", "ansible",
             "package-test", "install-test", "manual", "applications", "vm-test", "wine",
         )
     },
