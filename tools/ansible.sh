@@ -22,10 +22,10 @@ ansible-galaxy collection build --force --output-path dist "$collection" >/dev/n
 # 'ansible-test sanity' downloads its own pip, so run only its module validation. The modules are under Apache-2.0, so
 # ignore the finding about the GPL.
 checks=$("$home/bin/python" -c 'import ansible_test; print(*ansible_test.__path__)')/_util/controller/sanity/validate-modules
-faults=$(cd "$collection" && PYTHONPATH="$work:$checks" "$home/bin/python" "$checks/validate.py" --format plain \
-    --collection ansible_collections/hasys/cluster --collection-version "$version" plugins/modules |
-    grep -v missing-gplv3-license) || true
-[ -z "$faults" ] || { echo "$faults" >&2; exit 1; }
+(cd "$collection" && PYTHONPATH="$work:$checks" "$home/bin/python" "$checks/validate.py" --format plain \
+    --collection ansible_collections/hasys/cluster --collection-version "$version" plugins/modules) >"$work/findings" ||
+    [ $? = 3 ]  # The status for findings. Any other means that the validation did not complete.
+if grep -v missing-gplv3-license "$work/findings" >&2; then exit 1; fi
 (cd "$collection" && ansible-lint --offline --strict -q --nocolor)
 (cd "$work" && "$VENV/bin/mypy" --strict --config-file= --explicit-package-bases --ignore-missing-imports --allow-subclassing-any \
     ansible_collections/hasys/cluster/plugins)
