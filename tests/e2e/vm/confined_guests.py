@@ -28,6 +28,8 @@ from tests.e2e.vm.vmlab import image, qemu
 DIRECTORY = Path(f"{IMAGE_DIR}-confined")
 DISK = DIRECTORY / "disk.img"
 MODULE = ROOT / "packaging/selinux/hasys.cil"
+PYTHON = Path("/usr/bin/python3.11")
+"""The host's interpreter of the guests' version, for which pip chooses the libraries."""
 RECIPE = image.Recipe(
     packages=(
         "systemd", "systemd-sysv", "udev", "dbus", "kmod", "python3", "iproute2", "nftables", "procps", "e2fsprogs",
@@ -105,7 +107,7 @@ def _install_hasys(root: Path) -> None:
     site = home / "lib/python3.11/site-packages"
     if not (home / "pyvenv.cfg").exists():
         dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-        pip = sys.executable, "-m", "pip", "--python", "/usr/bin/python3.11"  # The host and the guests run Debian 12.
+        pip = sys.executable, "-m", "pip", "--python", str(PYTHON)
         run(*pip, "install", "-q", f"--target={site}", *dependencies, timeout=_BUILD_TIMEOUT)
         run("chroot", str(root), "python3", "-m", "venv", "--without-pip", "/opt/hasys")
     run("cp", "-au", str(ROOT / "hasys"), str(site), timeout=_BUILD_TIMEOUT)

@@ -18,7 +18,7 @@ from hasys.lab.shell import LabError, run, until
 from hasys.linux.selinux import type_of
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.test_spec import parse_tests
-from tests.e2e.vm.confined_guests import ConfinedLab, ConfinedMachine, build_disk
+from tests.e2e.vm.confined_guests import PYTHON, ConfinedLab, ConfinedMachine, build_disk
 from tests.e2e.vm.guests import NODES, READY_TIMEOUT, missing_prerequisite
 from tests.e2e.vm.servers import GuestCluster
 from tests.proofs import proves
@@ -115,6 +115,8 @@ systemctl daemon-reload
 def disk() -> None:
     if unmet := missing_prerequisite(shares_checkout=False):
         pytest.skip(unmet)
+    if not PYTHON.exists():
+        pytest.skip(f"{PYTHON} is missing; pip needs it to choose the guests' libraries")
     build_disk()
 
 
