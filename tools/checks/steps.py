@@ -21,6 +21,7 @@ RELEASE = {
     "test": "test",
     **CI,
     "planted-bugs": "planted-bugs",
+    "upgrade-0.6.0": "upgrade HASYS_OLD=19474455",
     "upgrade-0.5.0": "upgrade HASYS_OLD=e7ca1a2a",
     "upgrade-0.4.0-fixed": "upgrade HASYS_OLD=4b9a1772",
     "upgrade-0.4.0": "upgrade HASYS_OLD=0c3db104 ARGS='-k rolling_upgrade_keeps'",
