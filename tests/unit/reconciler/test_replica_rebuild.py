@@ -1,16 +1,19 @@
-"""Test that an agent that has just started takes over its replicas before it answers a request to rebuild them."""
+"""Test when an agent begins a requested rebuild, and when it refuses one."""
 
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import anyio
 import pytest
 
 from hasys.model.errors import Refused
 from hasys.model.replica_rebuild import RebuildRequest
+from hasys.reconciler.replicas.directory import manager
 from hasys.reconciler.replicas.interfaces import DATABASE_REPLICAS, DIRECTORY_REPLICAS
 from hasys.reconciler.replicas.rebuild import rebuild_replicas
+from hasys.v1 import objects_pb2 as pb
 from tests.support.cli import virtual_time
 from tests.support.messages import pattern
 
@@ -69,3 +72,18 @@ def test_short_timeout_is_not_taken_for_a_rebuild_that_continues(wanted: Rebuild
 
     with pytest.raises(Refused, match=pattern("replica_rebuild.no_replica")):
         virtual_time.run(rebuild())
+
+
+def test_directory_is_not_reset_if_the_active_was_lost_after_the_plan(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The group stays assigned to a lost node, for example until a user confirms that the node is off."""
+    group, active = pb.Group(), pb.Node()
+    group.status.directories.writer = group.status.assignment.node = "n1"
+    active.status.state = "Lost"
+    context = Mock(local=Mock(node="n2"), cache=Mock(groups={"shop": group}, nodes={"n1": active}))
+    monkeypatch.setattr(manager, "WorkerSupervisor", Mock(return_value=(worker := Mock(is_secondary=True))))
+    monkeypatch.setattr(manager.message_conversion, "build_worker_settings", Mock())
+    directories = manager.DirectoryReplicaManager(context, Mock())
+    directories.ensure_worker_supervisor(pb.ReplicatedDirectory(metadata=pb.Metadata(group="shop")))
+    with pytest.raises(Refused, match=pattern("replica_rebuild.no_other_primary")):
+        virtual_time.run(directories.rebuild_replica("shop"))
+    worker.hold_stopped.assert_not_called()

@@ -171,7 +171,7 @@ class DirectoryReplicaManager(ReplicaManager):
         if (
             not worker.is_secondary
             or stored is None
-            or primary in ("", node)
+            or primary in ("", node, *message_conversion.find_lost_nodes(context.cache, node))
             or stored.status.assignment.node != primary
         ):
             raise Refused(no_other_primary_message(group, node))
