@@ -28,7 +28,8 @@ def download(dpkg_status: Path) -> Path:
     apt = ["apt-get", "-y", "-qq", *(f"-o{name}={value}" for name, value in settings.items())]
     with (directory / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        shutil.copyfile(dpkg_status, directory / "status")  # apt would resolve /proc/PID/root to the root of this host.
+        # A copy, because apt would resolve /proc/PID/root to the root of this host. It must fetch held packages too.
+        (directory / "status").write_bytes(dpkg_status.read_bytes().replace(b"\nStatus: hold ", b"\nStatus: install "))
         url = subprocess.check_output(query, text=True).split()[0]
         (directory / "sources.list").write_text(f"deb {url} trixie main\n")
         for action in (["update"], ["--download-only", "dist-upgrade"]):
