@@ -165,7 +165,7 @@ deep: test-setup  ## suite: the tests marked deep: restarts, upgrades, systemd, 
 		redis-server tgt qemu-utils qemu-block-extra chromium-headless-shell
 	@sh tools/postgresql.sh 17
 	@sh tools/minio.sh
-	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node \
+	@$(LAB) -m "deep and not (long or exclusive)" $(KERNELS) tests/sim tests/conformance tests/integration/node \
 		tests/integration/postgresql tests/integration/backups tests/integration/protect $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 

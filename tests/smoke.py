@@ -19,7 +19,7 @@ EXCLUSIVE = (
     # An upper bound on elapsed time is part of what these tests prove.
     "tests/e2e/demo/test_lab_demo.py::test_demo_shows_failover_and_succeeds_in_time",
     "tests/e2e/failover/test_failover_processes.py::test_switchover_moves_group_gracefully",
-    "tests/e2e/failover/test_public_network.py::test_link_down_on_active_fails_over_without_waiting_for_timeout[active]",
+    "tests/e2e/failover/test_public_network.py::test_link_down_on_active_fails_over_without_waiting_for_timeout",
     "tests/e2e/failover/test_public_network.py::test_interface_set_down_and_up_manually_moves_group_once",
     "tests/integration/reconciler/kernel/test_agent_process.py::test_switchover_source_releases_address_within_milliseconds",
     "tests/integration/reconciler/kernel/test_agent_process.py::test_switchover_target_adds_address_before_permit",
