@@ -37,10 +37,13 @@ class RebuildPlan:
     resources: tuple[str, ...]
 
 
-async def wait_for_agent(cluster: Client, node: str, on_progress: ProgressCallback) -> None:
-    """Return when the agent of ``node`` is running, or after :data:`AGENT_WAIT_SECONDS`."""
-    async for elapsed in Attempts(AGENT_WAIT_SECONDS):
-        if not any(view.name == node and view.agent_down for view in (await cluster.status()).nodes):
+async def wait_for_agent(cluster: Client, group: str, node: str, timeout: float, on_progress: ProgressCallback) -> None:
+    """Return when the agent of ``node`` is running, after ``timeout``, or after :data:`AGENT_WAIT_SECONDS`."""
+    async for elapsed in Attempts(min(timeout, AGENT_WAIT_SECONDS)):
+        status = await cluster.status()
+        if all(view.name != group for view in status.groups):  # The plan reports this.
+            return
+        if not any(view.name == node and view.agent_down for view in status.nodes):
             return
         if not elapsed:
             on_progress(msg("replica_rebuild.waiting_for_agent", "waiting for the agent of {node} to start", node=node))

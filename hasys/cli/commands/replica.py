@@ -39,7 +39,7 @@ def rebuild(group: str, node: str, resources: Sequence[str], yes: bool, timeout:
     """
 
     async def fetch_plan(cluster: ClusterClient) -> RebuildPlan:
-        await wait_for_agent(cluster, node, partial(echo, err=True))
+        await wait_for_agent(cluster, group, node, timeout, partial(echo, err=True))
         objects = [obj for kind in KINDS for obj in (await cluster.list(kind)).objects]
         return plan_rebuild(objects, group, node, resources)
 

@@ -86,19 +86,30 @@ def test_mistyped_resource_does_not_rebuild_the_others() -> None:
         plan_rebuild(cluster_objects(), "shop", "n2", ["bd"])
 
 
-@pytest.mark.parametrize("agent_start", [0, 7, 3600], ids=["running", "restarting after a fence", "stopped"])
-def test_rebuild_waits_briefly_for_the_agent_of_its_node(agent_start: float) -> None:
+@pytest.mark.parametrize(
+    ("group", "agent_start", "timeout", "seconds"),
+    [
+        ("shop", 0, 3600, 0),
+        ("shop", 7, 3600, 7),
+        ("shop", 3600, 3600, AGENT_WAIT_SECONDS),
+        ("shop", 3600, 5, 5),
+        ("shpo", 3600, 3600, 0),
+    ],
+    ids=["running", "restarting after a fence", "stopped", "short timeout", "mistyped group"],
+)
+def test_rebuild_waits_briefly_for_the_agent_of_its_node(group, agent_start, timeout, seconds) -> None:
     async def status() -> api.StatusResponse:
         target = api.NodeView(name="n2", agent_down=virtual_time.now() < agent_start)
-        return api.StatusResponse(nodes=[api.NodeView(name="n1"), target, api.NodeView(name="n3", agent_down=True)])
+        nodes = [api.NodeView(name="n1"), target, api.NodeView(name="n3", agent_down=True)]
+        return api.StatusResponse(nodes=nodes, groups=[api.GroupView(name="shop")])
 
     async def measure() -> float:
-        await wait_for_agent(Mock(status=status), "n2", lines.append)
+        await wait_for_agent(Mock(status=status), group, "n2", timeout, lines.append)
         return virtual_time.now()
 
     lines: list[str] = []
-    assert virtual_time.run(measure()) == pytest.approx(min(agent_start, AGENT_WAIT_SECONDS), abs=0.3)
-    assert len(lines) == bool(agent_start)
+    assert virtual_time.run(measure()) == pytest.approx(seconds, abs=0.3)
+    assert len(lines) == bool(seconds)
 
 
 def test_command_that_a_user_typed_is_not_a_request() -> None:
