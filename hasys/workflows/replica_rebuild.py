@@ -38,10 +38,13 @@ class RebuildPlan:
 
 
 async def wait_for_agent(cluster: Client, group: str, node: str, timeout: float, on_progress: ProgressCallback) -> None:
-    """Return when the agent of ``node`` is running, after ``timeout``, or after :data:`AGENT_WAIT_SECONDS`."""
+    """Wait until the agent of ``node`` is running, for at most ``timeout`` and :data:`AGENT_WAIT_SECONDS`.
+
+    Return at once if the group is unknown, so that :func:`plan_rebuild` reports that without delay.
+    """
     async for elapsed in Attempts(min(timeout, AGENT_WAIT_SECONDS)):
         status = await cluster.status()
-        if all(view.name != group for view in status.groups):  # The plan reports this.
+        if all(view.name != group for view in status.groups):
             return
         if not any(view.name == node and view.agent_down for view in status.nodes):
             return
