@@ -236,7 +236,7 @@ BUILT := hasys/manager/page/index.html
 $(BUILT): $(wildcard $(shell git ls-files web proto hasys/locale docs/reference 2>/dev/null))
 	@$(MAKE) --no-print-directory web
 
-# One file at a time: the nodes run at nice -10, so beside another file's busy cluster a page loads up to 15 times slower.
+# One file at a time: the nodes run at nice -10, so another file's busy cluster would starve the browser.
 browser: test-setup $(BUILT) $(HELP)  ## suite: the web manager in a real browser, on a real cluster (root)
 	@sh tools/debian.sh chromium-headless-shell
 	@$(PYTEST) -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)

@@ -120,7 +120,7 @@ def main() -> int:
     for run in runs:
         if files := list(filter(run.covers, tests)):
             command = [sys.executable, "-m", "pytest", "-q", "-m", run.expression, *files]
-            command += ["-n", "2", "--dist", "loadfile"] if len(files) > 3 and run.expression != "exclusive" else []
+            command += ["-n", "2", "--dist", "loadfile"] if len(files) > 3 and run.is_parallel else []
             failed |= subprocess.call(command, cwd=ROOT) not in (0, 5)  # 5: the marks selected no test
     if others := [test for test in tests if not any(run.covers(test) for run in runs)]:
         print("changed: these need root or a suite of their own, and did not run:", *others, sep="\n  ")

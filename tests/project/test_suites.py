@@ -171,6 +171,11 @@ def test_every_pattern_of_the_sample_names_a_test() -> None:
     assert [pattern for pattern in sample.PATTERNS if not fnmatch.filter(ids, pattern)] == []
 
 
+def test_browser_tests_and_exclusive_tests_run_one_at_a_time() -> None:
+    assert not any(run.is_parallel for run in (*pytest_runs("browser"), *pytest_runs("overload")))
+    assert all(run.is_parallel for run in pytest_runs("lab"))
+
+
 def test_arguments_of_the_browser_suite_reach_only_pytest() -> None:
     commands = [line for line in dry_run("browser", "ARGS=--lf").splitlines() if "--lf" in line]
     assert [Path(command.split()[0]).name for command in commands] == ["pytest"]

@@ -45,6 +45,8 @@ class PytestRun:
     """The argument of ``-m``."""
     ignored: tuple[str, ...]
     """The arguments of ``--ignore-glob``, which match directories."""
+    is_parallel: bool = False
+    """Whether the invocation has several workers."""
 
     def covers(self, file: str) -> bool:
         if any(fnmatchcase(file, f"{pattern}/*") for pattern in self.ignored):
@@ -74,5 +76,6 @@ def pytest_runs(target: str) -> list[PytestRun]:
             argv = [arg for arg in argv if not arg.startswith("--ignore-glob=")]
             assert not any(arg.startswith(("-k", "--ignore", "--deselect")) for arg in argv), f"unsupported: {line}"
             expression = argv[argv.index("-m") + 1] if "-m" in argv else ""
-            runs.append(PytestRun(tuple(arg for arg in argv if arg.startswith("tests/")), expression, ignored))
+            paths = tuple(arg for arg in argv if arg.startswith("tests/"))
+            runs.append(PytestRun(paths, expression, ignored, is_parallel="-n" in argv))
     return runs
