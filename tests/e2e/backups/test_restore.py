@@ -167,6 +167,7 @@ def running_site(policy: str = "", **spec: object) -> Iterator[Site]:
         yield Site(cluster, **spec)
 
 
+@pytest.mark.timeout(280)  # Backups have a low priority, so a busy machine slows them down greatly.
 def test_files_a_copy_the_whole_group_and_its_undo() -> None:
     with running_site() as site:
         active = site.write("evil")
