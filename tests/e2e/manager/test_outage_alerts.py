@@ -83,7 +83,6 @@ def _monitored(create_cluster: Callable[[Lab], Cluster] = GatewayCluster) -> Ite
         yield MonitoredCluster(cluster, manager, client)
 
 
-@pytest.mark.timeout(240)
 def test_majority_loss_and_total_outage_are_alerted_and_counted_as_downtime() -> None:
     """The cluster has a witness, because the survivor of a pair takes over without a forced failover."""
     with _monitored(Cluster) as monitored:

@@ -250,7 +250,6 @@ def test_unit_is_left_alone_in_maintenance_and_stays_fenceable(scenario: Scenari
 
 
 @proves("K1")
-@pytest.mark.timeout(240)
 def test_rolling_run_stops_at_a_failure_and_continues(scenario: Scenario) -> None:
     cluster = scenario.env.cluster
     log = cluster.folder / "rolling.log"
