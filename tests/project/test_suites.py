@@ -172,8 +172,8 @@ def test_every_pattern_of_the_sample_names_a_test() -> None:
 
 
 def test_browser_tests_and_exclusive_tests_run_one_at_a_time() -> None:
-    assert not any(run.is_parallel for run in (*pytest_runs("browser"), *pytest_runs("overload")))
-    assert all(run.is_parallel for run in pytest_runs("lab"))
+    for target, is_parallel in (("browser", False), ("overload", False), ("lab", True)):
+        assert [run.is_parallel for run in pytest_runs(target)] == [is_parallel], target
 
 
 def test_arguments_of_the_browser_suite_reach_only_pytest() -> None:
