@@ -38,9 +38,9 @@ class RebuildPlan:
 
 
 async def wait_for_agent(cluster: Client, group: str, node: str, timeout: float, on_progress: ProgressCallback) -> None:
-    """Wait until the agent of ``node`` is running, for at most ``timeout`` and :data:`AGENT_WAIT_SECONDS`.
+    """Wait until the agent of ``node`` is running, for the shorter of ``timeout`` and :data:`AGENT_WAIT_SECONDS`.
 
-    Return at once if the group is unknown, so that :func:`plan_rebuild` reports that without delay.
+    Return at once if the group is unknown, because :func:`plan_rebuild` reports that error.
     """
     async for elapsed in Attempts(min(timeout, AGENT_WAIT_SECONDS)):
         status = await cluster.status()
