@@ -54,13 +54,14 @@ def _check_free_space(cluster: PostgresCluster, tablespaces: Iterable[str], requ
     if not existing or len({directory.stat().st_dev for directory in existing}) > 1:
         return
     available = shutil.disk_usage(existing[0]).free + sum(map(_allocated_bytes, existing))
-    if available < required_bytes + CLONE_HEADROOM_BYTES:
+    required = required_bytes + CLONE_HEADROOM_BYTES
+    if available < required:
         raise PermanentError(
             msg(
                 "postgresql.no_space_for_base_backup",
                 "the base backup needs {required} MB, but {path} has only {available} MB available; nothing "
                 "was removed",
-                required=required_bytes >> 20,
+                required=required >> 20,
                 path=existing[0],
                 available=available >> 20,
             )

@@ -50,7 +50,8 @@ def test_clone_is_refused_when_tablespace_directory_has_foreign_files(cluster, t
 
 
 def test_existing_replica_is_kept_when_clone_does_not_fit(cluster):
-    with pytest.raises(PermanentError, match=pattern("postgresql.no_space_for_base_backup")):
+    required = ((1 << 60) + data_directories.CLONE_HEADROOM_BYTES) >> 20
+    with pytest.raises(PermanentError, match=pattern("postgresql.no_space_for_base_backup", required=required)):
         data_directories.check_clone_target(cluster, [], 1 << 60)
 
 
