@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import subprocess
 from pathlib import Path
 
@@ -13,12 +15,13 @@ from hasys.modules.builtin import builtin_modules
 from hasys.v1 import objects_pb2 as pb
 
 VIRSH = r"""#!/bin/sh
-request=${5##*-} && request=${request%??}
-echo "$request" >>"$(dirname "$0")/calls"
+request=$(printf %s "$5" | cut -d '"' -f 4) && request=${request##*-}
+printf '%s\n' "$5" >>"$(dirname "$0")/calls"
 reply=$(printenv "$request") && echo "{\"return\":$reply}" && exit
 echo "error: ${error:-Guest agent is not responding}" >&2
 exit 1
 """
+LINUX = {"ping": "{}", "osinfo": '{"id":"debian"}'}
 
 
 def render(directory: Path, **answers: str) -> pb.ApplicationSpec:
@@ -37,9 +40,10 @@ def test_only_a_guest_with_an_agent_is_frozen(tmp_path: Path, move: str) -> None
 @pytest.mark.parametrize(
     ("script", "environment", "status", "calls"),
     [
-        ("freeze", {"ping": "{}", "freeze": "2"}, 0, "ping freeze"),
-        ("freeze", {"ping": "{}", "freeze": "0"}, 1, "ping freeze"),
-        ("freeze", {"ping": "{}"}, 1, "ping freeze"),
+        ("freeze", LINUX | {"freeze": "2"}, 0, "ping osinfo freeze"),
+        ("freeze", LINUX | {"freeze": "0"}, 1, "ping osinfo freeze"),
+        ("freeze", LINUX, 1, "ping osinfo freeze"),
+        ("freeze", {"ping": "{}", "freeze": "2"}, 1, "ping osinfo"),
         ("freeze", {}, 1, "ping"),
         ("thaw", {"HASYS_FROZEN": "1", "thaw": "2"}, 0, "thaw"),
         ("thaw", {"HASYS_FROZEN": "1", "thaw": "0"}, 1, "thaw"),
@@ -51,8 +55,48 @@ def test_only_a_guest_with_an_agent_is_frozen(tmp_path: Path, move: str) -> None
     ],
 )
 def test_verdict(tmp_path: Path, script: str, environment: dict[str, str], status: int, calls: str) -> None:
-    (tmp_path / "virsh").write_text(VIRSH)
-    (tmp_path / "virsh").chmod(0o755)
-    command = list(getattr(render(tmp_path, agent="yes").quiesce, script))
-    result = subprocess.run(command, env={"PATH": f"{tmp_path}:/usr/bin:/bin", **environment}, check=False, timeout=60)
-    assert (result.returncode, (tmp_path / "calls").read_text().split()) == (status, calls.split())
+    result, requests = run(tmp_path, script, environment)
+    assert (result.returncode, [request["execute"].split("-")[-1] for request in requests]) == (status, calls.split())
+
+
+@pytest.mark.parametrize(
+    ("version", "value", "advice"),
+    [
+        ("8.0.0", "0x5", ""),
+        ("10.1.2", "0x5", ""),
+        ("109.1.0", "0x5", ""),
+        ("109.1.0", "0x1", "set VssOption to 5"),  # The default, to which an update of the agent returns.
+        ("109.1.0", "0x51", "set VssOption to 5"),
+        ("109.1.0", "", "set VssOption to 5"),
+        ("109.1.0", None, "set VssOption to 5"),  # guest-exec is blocked.
+        ("7.2.0", "0x5", "update the guest's agent"),  # It ignores the value.
+        ("105.0.2", "0x5", "update the guest's agent"),
+    ],
+)
+def test_windows_is_frozen_only_for_a_copy_only_backup(tmp_path, version, value, advice) -> None:
+    output = f"\r\nHKEY_LOCAL_MACHINE\r\n    VssOption    REG_DWORD    {value}\r\n" if value else "오류: 값이 없습니다."
+    replies = {
+        "ping": "{}",
+        "osinfo": '{"name":"Microsoft Windows","id":"mswindows"}',
+        "info": f'{{"version":"{version}"}}',
+        "status": f'{{"exitcode":0,"out-data":"{base64.b64encode(output.encode("cp949")).decode()}","exited":true}}',
+        "freeze": "2",
+    }
+    result, requests = run(tmp_path, "freeze", replies | ({} if value is None else {"exec": '{"pid":4120}'}))
+    is_frozen = {"execute": "guest-fsfreeze-freeze"} in requests
+    assert (result.returncode, is_frozen) == ((1, False) if advice else (0, True))
+    assert advice in result.stdout
+    if is_frozen:
+        key = r"HKLM\SYSTEM\CurrentControlSet\Services\QEMU Guest Agent VSS Provider"
+        assert requests[3]["arguments"]["arg"] == ["query", key, "/v", "VssOption"]
+        assert requests[4]["arguments"] == {"pid": 4120}
+
+
+def run(directory: Path, script: str, replies: dict[str, str]) -> tuple[subprocess.CompletedProcess[str], list[dict]]:
+    """Run a script against an agent with these replies, and return the requests that it has sent."""
+    (directory / "virsh").write_text(VIRSH)
+    (directory / "virsh").chmod(0o755)
+    command = list(getattr(render(directory, agent="yes").quiesce, script))
+    environment = {"PATH": f"{directory}:/usr/bin:/bin", **replies}
+    result = subprocess.run(command, env=environment, check=False, timeout=60, capture_output=True, text=True)
+    return result, [json.loads(line) for line in (directory / "calls").read_text().splitlines()]

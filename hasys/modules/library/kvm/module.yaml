@@ -1,5 +1,5 @@
 name: kvm
-version: "6"
+version: "7"
 proven: true
 title: {en: A virtual machine (KVM with libvirt), ko: 가상 머신 (KVM과 libvirt)}
 about:

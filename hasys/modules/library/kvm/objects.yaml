@@ -33,7 +33,7 @@ spec:
   status: {command: [sh, -c, "<file:active.sh><file:status.sh>", status, <domain>]}
   quiesce:
     when: {agent: "yes"}
-    freeze: [sh, -c, "<file:agent.sh><file:freeze.sh>", freeze, <domain>, <folder>]
+    freeze: [sh, -c, "<file:agent.sh><file:vss.sh><file:freeze.sh>", freeze, <domain>, <folder>]
     thaw: [sh, -c, <file:thaw.sh>, thaw, <domain>]
   drill:
     start:

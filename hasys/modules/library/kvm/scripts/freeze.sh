@@ -7,6 +7,7 @@ if is_agent_silent "$1"; then
   echo "the guest's agent does not answer"
   exit 1
 fi
+check_freeze_is_harmless "$1" || exit 1
 sync_files "$2" || exit 1  # This leaves little to do while the guest waits.
 # virsh domfsfreeze has no timeout. If the guest hung now, libvirt would never pass on another request to its agent.
 reply=$(virsh qemu-agent-command --timeout 50 "$1" '{"execute": "guest-fsfreeze-freeze"}' 2>&1) ||
