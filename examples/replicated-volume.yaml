@@ -37,7 +37,7 @@ spec:
   start: [sh, /srv/ledger/mysql/start]       # Must return when the database is serving.
   stop: [mariadb-admin, --no-defaults, -S, /srv/ledger/mysql/sock, -u, mysql, shutdown]
   status: [mariadb-admin, --no-defaults, -S, /srv/ledger/mysql/sock, -u, mysql, --silent, ping]
-  stopTimeout: 50s
+  stopTimeout: 90s
 ---
 # The precondition for a failover. The other node may be gone when it is evaluated, so a lost connection does not fail
 # it.

@@ -327,7 +327,7 @@ class Group:
     """Whether the group has a VirtualIP. A farm without one has no clients to admit or to drain."""
     needs: tuple[str, ...] = ()
     rules: PlacementRules = PlacementRules()
-    stop_timeout: float = 60.0
+    stop_timeout: float = 120.0
     limit: FailoverLimit | None = None
     failback: float | None = None
     """The quiet period in seconds after which the group returns to a preferred node. None disables failback."""

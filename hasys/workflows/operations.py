@@ -196,9 +196,9 @@ def report_job_wait(on_progress: Callable[[str], None]) -> Callable[[pb.Operatio
     return lambda update: on_progress(get_prose(update.status, "message")) if update.status.job_wait_until else None
 
 
-async def list_interrupted_jobs(cluster: Client, operation: pb.Operation) -> list[str]:
-    """Return the messages about the runs that ended early during an operation, unless no server answers in time."""
-    query = api.EventFilter(reasons=["JobInterrupted"], since=operation.status.started)
+async def list_interrupted_work(cluster: Client, operation: pb.Operation) -> list[str]:
+    """Return the messages about the jobs and stops that an operation cut short, unless no server answers in time."""
+    query = api.EventFilter(reasons=["JobInterrupted", "StopFailed", "StopOverdue"], since=operation.status.started)
     if not operation.spec.group:
         query.nodes.append(operation.spec.node)
     with contextlib.suppress(HasysError, TimeoutError):

@@ -214,7 +214,7 @@ def _validate_offline(manifests: Manifests, output: str) -> None:
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be deleted, without changing anything.")
 @click.option("--ignore-not-found", "gone_is_fine", is_flag=True, help="Do not treat a missing object as an error.")
-@timeout_option("90s", "for the deletion to finish")
+@timeout_option("3m", "for the deletion to finish")
 @output_option("text", "json")
 @context_option
 def delete(

@@ -34,20 +34,26 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import tracking
 from hasys.workflows.operations import (
     describe_operation,
-    list_interrupted_jobs,
+    list_interrupted_work,
     run_operation,
     with_job_wait,
 )
 
 _OperationType = pb.OperationSpec.Type
 
-_DEFAULT_TIMEOUT = "90s"
+_DEFAULT_TIMEOUT = "3m"
 """The default of ``--timeout``: how long to wait for an operation to finish."""
 _RESTART_TIMEOUT_SECONDS = 90.0
 """Time to wait for the restart of a process to finish."""
 _YES_HELP = "Do not ask for confirmation before overriding the quorum."
 _DRY_RUN_KEY = "hasys.dry_run"
-_STOPPING_TYPES = (_OperationType.Switchover, _OperationType.Drain, _OperationType.Stop, _OperationType.Failover)
+_STOPPING_TYPES = (
+    _OperationType.Switchover,
+    _OperationType.Drain,
+    _OperationType.Stop,
+    _OperationType.Failover,
+    _OperationType.Restart,
+)
 
 job_wait_option = click.option(
     "--job-wait",
@@ -553,7 +559,7 @@ def execute(spec: pb.OperationSpec, timeout: float) -> None:
 async def _follow(cluster: ClusterClient, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
     operation = await run_operation(cluster, spec, timeout, print_operation_progress, warn)
     if spec.type in _STOPPING_TYPES and operation.status.HasField("started"):
-        for message in await list_interrupted_jobs(cluster, operation):
+        for message in await list_interrupted_work(cluster, operation):
             warn(message)
     return operation
 

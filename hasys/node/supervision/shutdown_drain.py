@@ -309,7 +309,7 @@ async def _held_groups_and_stop_timeout(cluster: Client, node: str) -> tuple[lis
     groups = [o.group for o in response.objects]
     local = [g for g in groups if node in (g.status.assignment.node, g.status.assignment.previous_node)]
     longest = max(
-        ((seconds(g.spec.failover.stop_timeout) or 60.0) + _connection_drain_seconds(g) for g in local), default=0.0
+        ((seconds(g.spec.failover.stop_timeout) or 120.0) + _connection_drain_seconds(g) for g in local), default=0.0
     )
     return sorted(g.metadata.name for g in local), longest
 

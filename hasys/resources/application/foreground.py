@@ -76,6 +76,7 @@ class ForegroundService(Service):
         assert self._process is not None
         signum, deadline = process.parse_signal(self._signal), anyio.current_time() + self._stop_timeout
         self._process.signal(signum)
+        self._process.signal(signal.SIGCONT)  # A stopped process would never handle the signal.
         with anyio.move_on_after(self._stop_timeout):
             await self._process.wait()
             if await signal_and_wait_for_exit(self.paths.cgroup, signum, deadline - anyio.current_time()):

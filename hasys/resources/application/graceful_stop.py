@@ -8,6 +8,7 @@ signal, as mysqld_safe does.
 from __future__ import annotations
 
 import os
+import signal
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -16,8 +17,10 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.deadline import Deadline
 from hasys.util.waiting import Attempts
 
+DEFAULT_STOP_SECONDS = 90.0
+"""The time between a service's stop signal and SIGKILL when no setting specifies one. systemd allows the same."""
 DEFAULT_GRACE_SECONDS = 10.0
-"""The time between the stop signal and SIGKILL when no setting specifies one."""
+"""The same for the processes that a finished command or a dead service has left behind."""
 
 
 class _ProcessInfo(NamedTuple):
@@ -39,6 +42,7 @@ async def signal_and_wait_for_exit(cgroup: Cgroup, signum: int, timeout: float |
                 signalled.add(pid)
                 with suppress(ProcessLookupError):
                     os.kill(pid, signum)
+                    os.kill(pid, signal.SIGCONT)  # A stopped process would never handle the signal.
     return False
 
 

@@ -16,7 +16,7 @@ from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.service_not_ready_detection import is_temporarily_not_ready
 from hasys.model.value_class import value_class
 from hasys.resources.application import output_files, process, script_runner
-from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
+from hasys.resources.application.graceful_stop import DEFAULT_STOP_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import (
     Service,
     ServiceExit,
@@ -251,7 +251,7 @@ class ScriptedService(Service):
         A stop script may return before the service has exited (apachectl, Tomcat's shutdown.sh). The service then gets
         the rest of the script's timeout, and a signal in case the script never reached it.
         """
-        timeout = duration_field_seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
+        timeout = duration_field_seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_STOP_SECONDS
         async with Deadline(timeout, None if force else self._probe, self.on_progress, self.on_overrun) as deadline:
             error = "" if force else await self.stop_gracefully(deadline)
             if not force and not error:

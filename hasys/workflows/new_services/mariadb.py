@@ -34,7 +34,7 @@ spec:
   stop: [mariadb-admin, --no-defaults, -S, {folder}/sock, -u, mysql, shutdown]
   status: [mariadb-admin, --no-defaults, -S, {folder}/sock, -u, mysql, --silent, ping]
   startTimeout: 5m                             # includes crash recovery
-  stopTimeout: 50s                             # less than the group's failover.stopTimeout (default 60s)
+  stopTimeout: 90s                             # less than the group's failover.stopTimeout (default 2m)
 """
 
 

@@ -45,7 +45,7 @@ async def test_apply_reports_created_then_unchanged_then_configured(cluster: Clu
     assert [result.action for result in third.results] == ["configured"]
     stored = await client.get("Group", "web")
     assert stored.group.metadata.generation == 2
-    assert stored.group.spec.failover.stop_timeout.seconds == 60
+    assert stored.group.spec.failover.stop_timeout.seconds == 120
 
 
 async def test_all_timing_values_are_stored_so_other_versions_read_the_same(cluster: Cluster) -> None:

@@ -79,7 +79,7 @@ def test_output_keeps_input_notation_and_includes_defaults() -> None:
     assert group["spec"] == {
         "mode": "Mirror",
         "nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 50}],
-        "failover": {"mode": "Auto", "stopTimeout": "60s", "rebootFailedNode": False},
+        "failover": {"mode": "Auto", "stopTimeout": "2m", "rebootFailedNode": False},
         "network": {"lost": "Any", "gateway": "Check"},
     }
     assert vip["spec"]["interface"] == "eth0"

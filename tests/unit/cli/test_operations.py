@@ -9,6 +9,7 @@ import pytest
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_time_conversion import duration, format_elapsed
 from hasys.model.errors import HasysError, NoMajority, TimedOut, Unavailable, Unknown, Unreached
+from hasys.reconciler.cluster.batched_report_sender import build_event
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run
@@ -331,3 +332,19 @@ def test_interactive_stop_prompts_when_other_groups_depend_on_group(
     assert hasys("stop", "db", text="y\n").exit_code == 0
     assert hasys("start", "db").exit_code == 0
     assert hasys("stop", "db", "--yes").exit_code == 0
+
+
+@pytest.mark.parametrize("command", ["switchover web", "drain n1", "stop web"])
+def test_planned_stop_reports_a_killed_program(hasys: Run, simulated: SimulatedCluster, command: str) -> None:
+    cause = english("application.killed_after_signal", seconds="90", signal="SIGTERM")
+
+    def kill_program() -> None:
+        event = build_event("StopFailed", Ref("Application", "web", "web-app"), "n1", 1, cause)
+        simulated.write({"record": event})
+        simulated.nodes.resume()
+
+    simulated.nodes.hang()
+    simulated.after(5, kill_program)
+    result = hasys(*command.split())
+    assert (result.exit_code, cause in result.stderr) == (0, True), result.output
+    assert cause not in hasys("start", "web").output

@@ -13,6 +13,7 @@ from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, process
 from hasys.resources.application.cgroup import Cgroup, find_mount
+from hasys.resources.application.graceful_stop import DEFAULT_STOP_SECONDS
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError, ResourceInstance, TemporaryError
@@ -25,9 +26,15 @@ def test_absent_setting_has_schema_default() -> None:
     assert spec_defaults.retries(spec.restart) == 3
     assert duration_field_seconds(spec.restart, "start_time") == 1.0
     assert duration_field_seconds(spec.restart, "backoff") == 0.5
-    assert duration_field_seconds(spec.run, "stop_timeout") == 10.0
+    assert duration_field_seconds(spec.run, "stop_timeout") == 90.0
     assert spec_defaults.text(spec.run, "stop_signal") == "SIGTERM"
     assert duration_field_seconds(pb.DelaySpec(), "duration") == 0.0
+
+
+def test_default_stop_of_a_program_ends_before_its_group_is_fenced() -> None:
+    limits = [duration_field_seconds(spec, "stop_timeout") for spec in (pb.Run(), pb.SystemdUnitSpec())]
+    assert min(limits) == DEFAULT_STOP_SECONDS
+    assert max(limits) < duration_field_seconds(pb.Failover(), "stop_timeout")
 
 
 def test_explicit_zero_is_not_replaced_by_default() -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import anyio
+import psutil
 import pytest
 
 from hasys.resources.application import output_files, process
@@ -306,6 +307,15 @@ async def test_program_is_killed_after_stop_timeout(harness: ApplicationHarness)
     with anyio.fail_after(2):
         await app.driver.stop(force=False)
     assert not app.cgroup.is_populated()
+
+
+async def test_suspended_program_saves_its_data_in_a_graceful_stop(harness: ApplicationHarness) -> None:
+    app = harness.new_agent(harness.shell_spec("trap 'echo saved; exit' TERM; echo ready; kill -STOP $$; sleep 60"))
+    async with app.running():
+        await until(lambda: [psutil.Process(pid).status() for pid in app.cgroup.pids()] == [psutil.STATUS_STOPPED])
+    with anyio.fail_after(20):
+        await app.driver.stop(force=False)
+    assert (app.output_file(), app.events) == ("ready\nsaved\n", [])
 
 
 async def test_forced_stop_kills_suspended_process(harness: ApplicationHarness) -> None:

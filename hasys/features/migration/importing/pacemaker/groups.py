@@ -16,7 +16,7 @@ from hasys.features.migration.importing.pacemaker.values import INFINITY, PROMOT
 from hasys.features.migration.importing.result import to_dns_label
 from hasys.model.coded_messages import msg
 
-_DEFAULT_STOP_SECONDS = 60
+_DEFAULT_STOP_SECONDS = 120
 _STOP_MARGIN_SECONDS = 10
 _MAX_GATES = 16
 _DRBD_AGENTS = ("ocf:linbit:drbd", "ocf:heartbeat:drbd")

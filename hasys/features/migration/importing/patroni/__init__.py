@@ -314,7 +314,7 @@ def _translate_stop_timeout(result: ImportResult, shared: Settings) -> dict[str,
         if re.fullmatch(r"\d{1,4}", value) and 0 < int(value) <= _MAX_STOP_SECONDS and _is_synchronous(shared):
             shared.pop(key)
             return {"failover": {"stopTimeout": f"{int(value)}s"}}
-        reason = msg("import_patroni.stop_timeout", "hasys allows 60s for a stop; see spec.failover.stopTimeout")
+        reason = msg("import_patroni.stop_timeout", "hasys allows 2m for a stop; see spec.failover.stopTimeout")
         report(result, shared, (key,), reason)
     return {}
 

@@ -30,7 +30,12 @@ def test_mandatory_colocations_and_orders_form_one_group() -> None:
     result = crm("group g a b\ncolocation x inf: c g\ncolocation y inf: d c\norder o inf: g ( c d )", "a b c d e")
     assert groups(result) == {"g": {"a", "b", "c", "d"}, "e": {"e"}}
     assert [specs(result)[f"OcfResource/{name}"].get("after") for name in "abcd"] == [None, ["a"], ["b"], ["b"]]
-    assert specs(result)["Group/g"]["failover"] == {"stopTimeout": "70s"}
+    assert "failover" not in specs(result)["Group/g"]  # The default stop timeout covers three stops of 20 s.
+
+
+def test_group_stop_timeout_covers_a_long_chain_of_stops() -> None:
+    result = crm("group g a b c d e f", "a b c d e f")
+    assert specs(result)["Group/g"]["failover"] == {"stopTimeout": "130s"}
 
 
 @pytest.mark.parametrize(

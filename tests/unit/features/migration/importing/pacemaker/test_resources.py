@@ -33,10 +33,7 @@ def test_both_syntaxes_give_the_same_valid_objects(text: str) -> None:
     assert result.losses == []
     timeouts = dict.fromkeys(("start", "stop", "promote", "demote", "notify"), "20s") | {"monitor": "30s"}
     assert specs(result) == {
-        "Group/front": {
-            "nodes": [{"name": "n2", "priority": 100}, {"name": "n1", "priority": 50}],
-            "failover": {"stopTimeout": "70s"},
-        },
+        "Group/front": {"nodes": [{"name": "n2", "priority": 100}, {"name": "n1", "priority": 50}]},
         "OcfResource/db": {
             "agent": "ocf:heartbeat:mysql", "instance": "db", "promotable": True,
             "parameters": {"datadir": "/srv/my sql"}, "secretFile": "/etc/hasys/front-db.secret", "timeouts": timeouts,
