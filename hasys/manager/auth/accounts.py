@@ -37,6 +37,8 @@ _BAD_CREDENTIALS = msg("login.bad_credentials", "incorrect user name or password
 
 _PASSWORD_RULE_SETTING = "password.rule"  # noqa: S105
 _POLICY_SETTING = "second_factor.policy"
+_SUBJECT_SETTING = "openid.subject."
+"""The prefix of the setting that holds the provider and the subject of an account, on two lines."""
 _SELECT_POLICY = sa.select(SETTINGS.c.value).where(SETTINGS.c.name == _POLICY_SETTING)
 _SELECT_USERS = sa.select(
     USERS,
@@ -236,6 +238,8 @@ class AccountStore:
                 )
             if stored_hash is None:
                 connection.execute(sa.insert(USERS).values(name=name))
+            if identity.subject:
+                _bind_to_subject(connection, name, identity)
             connection.execute(sa.update(USERS).where(where).values(groups=groups))
 
         await self._database.transact(write)
@@ -323,6 +327,7 @@ class AccountStore:
             if connection.execute(sa.delete(USERS).where(USERS.c.name == name)).rowcount == 0:
                 raise NotFound(msg("account.not_found", "user {user!r} does not exist", user=name[:_MAX_NAME_LENGTH]))
             connection.execute(sa.delete(LOGIN_LINKS).where(LOGIN_LINKS.c.name == name))
+            connection.execute(sa.delete(SETTINGS).where(SETTINGS.c.name == _SUBJECT_SETTING + name))
             _require_local_admin_exists(connection)
 
         await self._database.transact(write)
@@ -362,6 +367,22 @@ class AccountStore:
         if before:
             query = query.where(AUDIT_LOG.c.id < before)
         return await self._database.transact(lambda connection: list(connection.execute(query)))
+
+
+def _bind_to_subject(connection: sa.Connection, name: str, identity: ExternalIdentity) -> None:
+    """Reserve an account for its first user at this provider, where another user may be able to take the same name."""
+    provider, _, subject = (read_setting(connection, _SUBJECT_SETTING + name) or "").partition("\n")
+    if provider != identity.provider:
+        write_setting(connection, _SUBJECT_SETTING + name, f"{identity.provider}\n{identity.subject}")
+    elif subject != identity.subject:
+        raise Denied(
+            msg(
+                "login.other_subject",
+                "the account {user} belongs to another user of the identity provider; if it is yours, ask an "
+                "administrator to delete the account",
+                user=name,
+            )
+        )
 
 
 def _require_unlocked(user: User) -> User:

@@ -247,6 +247,22 @@ async def test_sso_identity_cannot_take_over_local_account(accounts: AccountStor
     assert (await accounts.find("kim")).groups == ()
 
 
+async def test_oidc_account_is_reserved_for_its_first_subject(
+    login_service: Door, accounts: AccountStore, issuer: str
+) -> None:
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "root", "horse battery")
+    await login_service.signed(await log_in_at_provider(login_service), Requester("here"))
+    renamed = ExternalIdentity("kim", ("guests",), provider=f"{issuer} hasys", subject="2")
+    with pytest.raises(Denied, match=pattern("login.other_subject", user="kim")):
+        await accounts.admit_external_user(renamed)
+    assert (await accounts.find("kim")).groups == ("operators", "plant 1")
+    assert (await login_service.signed(await log_in_at_provider(login_service), Requester("here"))).name == "kim"
+    await accounts.delete("kim")
+    assert (await accounts.admit_external_user(renamed)).groups == ("guests",)
+    # The subjects of another provider are unrelated.
+    assert (await accounts.admit_external_user(ExternalIdentity("kim", provider="other", subject="3"))).name == "kim"
+
+
 async def test_sso_account_stays_locked_and_has_no_local_password(accounts: AccountStore) -> None:
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "boss", "horse battery")
     await accounts.admit_external_user(ExternalIdentity("kim"))

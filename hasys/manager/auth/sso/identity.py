@@ -18,6 +18,10 @@ class ExternalIdentity:
     """Why the groups may not grant the rights that an administrator expects."""
     is_recent: bool = True
     """The user has just presented credentials. A provider can also log a user in from its own, older session."""
+    provider: str = ""
+    """The OpenID Connect issuer and client for which ``subject`` is valid."""
+    subject: str = ""
+    """The provider's permanent ID of the user. Unlike the name, a user can never change it."""
 
 
 def make_identity(name: str, groups: Iterable[object]) -> ExternalIdentity:

@@ -111,7 +111,13 @@ class OidcProvider:
             if isinstance(auth_time, int | float)
             else login.reauthenticate  # Some providers never send the claim.
         )
-        return replace(identity, warning=self._directory_groups_warning(identity, claims), is_recent=is_recent)
+        return replace(
+            identity,
+            warning=self._directory_groups_warning(identity, claims),
+            is_recent=is_recent,
+            provider=f"{self._settings.issuer} {self._settings.client}",
+            subject=str(claims["sub"]),
+        )
 
     def _directory_groups_warning(self, identity: ExternalIdentity, claims: Mapping[str, Any]) -> str:
         """Explain why rights that are granted to directory groups by name will not apply to this user."""
