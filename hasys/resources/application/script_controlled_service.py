@@ -33,6 +33,8 @@ from hasys.v1 import objects_pb2
 
 EXIT_NOT_RUNNING = 7
 """The exit status of a stop script that found nothing to stop (LSB, "Init Script Actions")."""
+EXIT_KILLED = 128 + signal.SIGKILL
+"""The exit status of a stop script that had to kill the service."""
 CLEANUP_TIMEOUT_SECONDS = 5.0
 """The timeout for the cleanup before a start, which may block on a disk."""
 MAX_POLL_SECONDS = 1.0
@@ -280,8 +282,8 @@ class ScriptedService(Service):
             )
         if failure is None:
             return ""
-        if self._has_program():
-            return failure.cause  # The remaining processes are killed.
+        if self._has_program() or (self._had_processes and failure.code == EXIT_KILLED):
+            return failure.cause  # Any remaining processes are killed.
         if (
             self._had_processes
             or record.get("script") == "failed"

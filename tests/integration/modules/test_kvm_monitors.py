@@ -54,7 +54,8 @@ class Guest:
         """Return the seconds for which the stop waits."""
         self.set(list="erp\n", destroy="")
         sleep = f'sleep() {{ cd "$HASYS_KVM_STATE_DIR"; echo >>slept; {each_second}\n}}\n'
-        self.run("agent", "active", "stop", first=sleep)
+        problem = self.run("agent", "active", "stop", first=sleep)
+        assert ("power was cut" in problem) == bool((self.base / "list").read_text().strip())
         return len((self.base / "slept").read_text())
 
     def run(self, *scripts: str, first: str = "", then: str = "") -> str:

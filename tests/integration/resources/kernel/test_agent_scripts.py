@@ -174,6 +174,19 @@ async def test_forced_stop_overrides_hanging_stop_script(harness: ApplicationHar
     assert not Cgroup(harness.base_cgroup.path / "agent" / "web.app").is_populated()
 
 
+async def test_stop_script_reports_that_it_has_killed_the_program(harness: ApplicationHarness) -> None:
+    pid = harness.directory / "pid"
+    is_alive = f"grep -qs '^State:.[^ZX]' /proc/$(cat {pid})/status"
+    stop = f"kill -KILL $(cat {pid}); while {is_alive}; do sleep 0.01; done; echo its power was cut; exit 137"
+    app = harness.new_agent(scripted_spec(harness.directory, start=f"setsid sleep 60 & echo $! > {pid}", stop=stop))
+    async with app.running():
+        pass
+    await app.driver.stop(force=False)
+    (event,) = app.events
+    assert event.startswith("StopFailed: ")
+    assert event.endswith("its power was cut")
+
+
 async def test_start_script_survives_cancellation_but_not_kill(harness: ApplicationHarness) -> None:
     app = harness.new_agent(
         scripted_spec(harness.directory, start=f"sleep 0.3; touch {harness.directory}/done; sleep 60")

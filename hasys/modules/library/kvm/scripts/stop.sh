@@ -21,4 +21,6 @@ for n in $(seq 240); do
   [ "$activity" = "${before:-$activity}" ] || failures=0  # The power button may have worked instead.
   [ "$failures" -lt 3 ] || break
 done
-exec virsh destroy "$1"
+virsh destroy "$1" >/dev/null || exit
+echo "the guest did not shut down, so its power was cut"
+exit 137
