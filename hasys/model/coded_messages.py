@@ -17,11 +17,13 @@ from functools import cache, lru_cache
 from string import Formatter
 from typing import Any, SupportsIndex
 
+from hasys.model.secret_patterns import redact_lines
+
 MAX_CODES_CHARS = 2048
 """The maximum length of the result of :func:`encode_codes`. Texts whose codes do not fit are sent without them."""
 
 PROGRAM_OUTPUT = "text.program_output"
-"""The code of the result of :func:`program_output`. It has no entry in the catalog."""
+"""The code of the result of :func:`program_output` and :func:`verbatim`. It has no entry in the catalog."""
 
 NODE_TEXT = "text.about_node"
 """The code of the result of :func:`node_text`. It has no entry in the catalog."""
@@ -101,7 +103,8 @@ class CodedText(str):
 def msg(code: str, template: str, /, **arguments: object) -> str:
     """Return ``template.format(**arguments)`` as a message that carries ``code`` and the formatted arguments.
 
-    ``code`` and ``template`` must be literals, because the catalog is checked against the source.
+    ``code`` and ``template`` must be literals, because the catalog is checked against the source. An argument named
+    ``output`` is the output of a program, whose secrets are hidden.
     """
     pieces: list[Piece] = []
     for literal, name, spec, conversion in _parse_template(template):
@@ -109,7 +112,8 @@ def msg(code: str, template: str, /, **arguments: object) -> str:
             pieces.append(("", literal))
         if name:
             value = _CONVERSIONS[conversion](arguments[name]) if conversion else arguments[name]
-            pieces.append((name, value if isinstance(value, CodedText) and not spec else format(value, spec or "")))
+            text = value if isinstance(value, CodedText) and not spec else format(value, spec or "")
+            pieces.append((name, redact_lines(text) if name == "output" and not isinstance(text, CodedText) else text))
     return CodedText(code, pieces)
 
 
@@ -119,7 +123,12 @@ def _parse_template(template: str) -> tuple[tuple[str, str | None, str | None, s
 
 
 def program_output(text: str) -> str:
-    """Mark a text as the output of a program, so that it is not mistaken for a label or a message without a code."""
+    """Return the output of a program as a part of a message: without its secrets, and never translated."""
+    return verbatim(redact_lines(text))
+
+
+def verbatim(text: str) -> str:
+    """Mark a text, such as an advised command, so that it is not mistaken for a label or a message without a code."""
     return CodedText(PROGRAM_OUTPUT, [("output", text)]) if text else ""
 
 

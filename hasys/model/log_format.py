@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from hasys.model.coded_messages import transform_keeping_codes
+from hasys.model.secret_patterns import redact_lines
 
 
 def escape_to_one_line(text: str) -> str:
@@ -23,6 +24,11 @@ def escape_to_one_line(text: str) -> str:
 def escape_unprintable(text: str) -> str:
     """Escape undecodable bytes, and the control characters with which a foreign text could rewrite the screen."""
     return "".join(c if c.isprintable() else c.encode("unicode_escape", "replace").decode("ascii") for c in text)
+
+
+def redact_log(text: str) -> str:
+    """Return the lines of a log as plain text without secrets."""
+    return "".join(f"{escape_unprintable(line)}\n" for line in redact_lines(text).expandtabs().splitlines())
 
 
 class OneLineFormatter(logging.Formatter):

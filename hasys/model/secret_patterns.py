@@ -2,25 +2,40 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import re
 
-from hasys.model.log_format import escape_unprintable
-
 REDACTED = "(hidden)"
-_SECRET_ASSIGNMENT = re.compile(
-    r"(?i)(\b(?>\w*?(?:pass|secret|token|api_?key|authorization))\w*[\"']?\s*[=:]\s*(?:bearer |basic )?[\"']?)"
-    r"[^\s\"',;&]+"
+OS_ERRORS = tuple(map(os.strerror, errno.errorcode))
+"""The messages of system errors, such as ``No space left on device``."""
+_SECRET = re.compile(
+    r"""(?ix)
+    (?P<name>
+        \b(?>\w*?(?:pass|secret|token|api_?key|authorization|_pwd|(?<=;)pwd))\w*+["']?\s*+[=:]\s*+(?:bearer\ |basic\ )?
+      | (?<![\w-])--(?:password|passwd|pass|secret|token|api-key)\ ++(?!-)
+      | \b(?:identified\ by|(?:with|login|encrypted)\ password)\ ++(?=["'])
+    )
+    (?: (?P<quote>["'])(?=[^\s"',;])(?:(?!(?P=quote)).){1,256}+(?=(?P=quote)) | (?P<open>["']?)[^\s"',;&]+ )
+    """
 )
-_URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/@:]*:[^\s/@]+(?=@)")
+# A password can contain "@", or "/" unless the text before it looks like a port.
+_URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/:\[]*+:(?!\d*+/)(?:(?!://)[^\s\"])+(?=@)")
 _COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def redact_text(text: str) -> str:
     """Do this before cutting the text, after which a pattern may not match."""
-    return _URL_CREDENTIALS.sub(REDACTED, _SECRET_ASSIGNMENT.sub(rf"\1{REDACTED}", text))
+    return _SECRET.sub(_hide_value, _URL_CREDENTIALS.sub(REDACTED, text))
 
 
-def redact_log(text: str) -> str:
-    """Return the lines of a log as plain text without secrets. A color could separate a secret from its name."""
-    lines = _COLOR.sub("", text).expandtabs().splitlines()
-    return "".join(f"{escape_unprintable(redact_text(line))}\n" for line in lines)
+def redact_lines(text: str) -> str:
+    """Return a program's output without secrets, and without the colors that could separate a secret from its name."""
+    return "".join(map(redact_text, _COLOR.sub("", text).splitlines(keepends=True)))
+
+
+def _hide_value(match: re.Match[str]) -> str:
+    # "/etc/passwd: Permission denied" has no secret, and neither has a text that was redacted before.
+    if match.string.startswith((REDACTED, "***", *OS_ERRORS), match.end("name")):
+        return match[0]
+    return f"{match['name']}{match['quote'] or match['open']}{REDACTED}"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.model.failure_reason_extraction import last_line
 from hasys.model.mount_table import MOUNTINFO_PATH
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
@@ -49,7 +50,7 @@ class VolumeCheck(Check):
             )
         return CheckResult(
             "" if result.exit_code == 0 else msg("check.device_unreadable", "cannot read {device}", device=device),
-            _last_line(result.output),
+            last_line(result.output),
         )
 
     async def _check_file_system(self, path: str) -> CheckResult:
@@ -66,7 +67,7 @@ class VolumeCheck(Check):
             if result.exit_code != 0:
                 return CheckResult(
                     msg("check.path_unwritable", "cannot write to {path}", path=path),
-                    _last_line(result.output),
+                    last_line(result.output),
                     used,
                     "%",
                 )
@@ -92,12 +93,8 @@ class VolumeCheck(Check):
                     "check.free_space_unknown",
                     "cannot determine the free space of {path}: {output}",
                     path=path,
-                    output=_last_line(result.output),
+                    output=last_line(result.output),
                 )
             ) from None
         space = 100.0 * (blocks - free) / max(1, blocks - free + available)
         return max(space, 100.0 * (files - files_free) / files if files else 0.0)
-
-
-def _last_line(output: str) -> str:
-    return next((line for line in reversed(output.splitlines()) if line.strip()), "")[:200]

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from hasys.model.coded_messages import msg
+from hasys.model.failure_reason_extraction import last_line
 from hasys.monitors.base import Check, CheckResult, HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection
 from hasys.monitors.threads import SerialThreadRunner
@@ -80,7 +81,7 @@ class HttpCheck(Check):
             )
         except (OSError, http.client.HTTPException) as e:
             return CheckResult(
-                msg("check.no_response", "{target} does not respond", target=self._spec.url), str(e)[:200]
+                msg("check.no_response", "{target} does not respond", target=self._spec.url), last_line(str(e))
             )
         elapsed_ms = (time.monotonic() - started_at) * 1000
         accepted_statuses = list(self._spec.statuses) or range(200, 400)

@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 
 from hasys.model.coded_messages import concat, msg
-from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.failure_reason_extraction import best_error_line, last_line
 from hasys.model.service_not_ready_detection import is_temporarily_not_ready
 from hasys.monitors.base import Check, CheckResult, describe_bounds_violation
 from hasys.monitors.command_runner import MonitorCommandRunner
@@ -44,9 +44,8 @@ class ScriptCheck(Check):
             directory=spec.working_directory or "/",
             env=self._environment,
         )
-        lines = [line.strip() for line in result.output.splitlines() if line.strip()]
         if result.exit_code == 0:
-            return self._check_output_bounds(lines[-1] if lines else "")
+            return self._check_output_bounds(last_line(result.output))
         outcome = (
             msg("check.exit_status", "exit status {status}", status=result.exit_code)
             if result.exit_code is not None and result.exit_code >= 0
@@ -62,12 +61,12 @@ class ScriptCheck(Check):
         )
         return CheckResult(error, best_error_line(result.output), inconclusive=is_starting)
 
-    def _check_output_bounds(self, last_line: str) -> CheckResult:
+    def _check_output_bounds(self, line: str) -> CheckResult:
         """Compare the number in the last line of output with the bounds, if the spec has any."""
         spec = self._spec
         if not spec.HasField("minimum") and not spec.HasField("maximum"):
             return CheckResult()
-        match = _NUMBER.fullmatch(last_line)
+        match = _NUMBER.fullmatch(line)
         if match is None:
             return CheckResult(
                 msg(
@@ -75,9 +74,9 @@ class ScriptCheck(Check):
                     "{command}: the last line of output is not a number",
                     command=spec.command[0],
                 ),
-                last_line[:200],
+                line,
             )
         value, unit = float(match[1]), "%" if match[2] else ""
         if violation := describe_bounds_violation(spec, value, unit=unit):
-            return CheckResult(concat(spec.command[0], ": ", violation), last_line[:200], value=value, unit=unit)
+            return CheckResult(concat(spec.command[0], ": ", violation), line, value=value, unit=unit)
         return CheckResult(value=value, unit=unit)

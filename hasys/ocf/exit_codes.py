@@ -7,6 +7,7 @@ from enum import Enum, IntEnum, auto
 
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.secret_patterns import redact_lines
 
 EXIT_REASON_PREFIX = "ocf-exit-reason:"
 _MAX_REASON_CHARS = 300
@@ -79,11 +80,11 @@ def describe_exit_code(code: int) -> str:
 
 
 def exit_reason(output: str) -> str:
-    """Return the line of an agent's output that explains a failure best, or "". Redact ``output`` first.
+    """Return the line of an agent's output that explains a failure best, or "". Mask known secrets first.
 
     That is the last exit reason, or else the last logged error, or else the last line that is not just information.
     """
-    lines = [line.strip() for line in output.splitlines() if line.strip()]
+    lines = [line.strip() for line in redact_lines(output).splitlines() if line.strip()]
     candidates = (
         [line.partition(EXIT_REASON_PREFIX)[2] for line in lines if EXIT_REASON_PREFIX in line]
         or [match[1] for line in lines if (match := _LOGGED_ERROR.search(line))]

@@ -139,7 +139,7 @@ class CommandDriver(Driver):
             self.set_state(failure_state, concat(name, ": ", e))
             return None
         self._paths.outputs.drain_pipe_to_file(self._paths.output_file())
-        output_tail = output_files.tail(self._paths.output_file())
+        output_tail = output_files.redacted_tail(self._paths.output_file())
         if result.code == 0:
             self.set_state(self.condition.state, "", exit_code=0, output=output_tail)
             return result

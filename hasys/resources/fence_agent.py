@@ -22,6 +22,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.output_decoding import decode_output
+from hasys.model.secret_patterns import redact_lines
 from hasys.model.text_file_decoding import decode
 from hasys.model.value_class import value_class
 from hasys.resources import disk_threads
@@ -126,7 +127,7 @@ async def run_agent(program: str, options: dict[str, str], timeout: float) -> Ag
     if len(output := result.stdout_bytes) >= MAX_OUTPUT_BYTES:
         output = output.rpartition(b"\n")[0]  # The last line was cut off, possibly in the middle of a secret.
     # Mask first, because a secret no longer matches once it has been decoded, cut or escaped.
-    text = decode_output(_redact(output, options))
+    text = redact_lines(decode_output(_redact(output, options)))
     return AgentResult(result.status, escape_to_one_line(text.strip()[-_MAX_OUTPUT_CHARS:]))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.coded_messages import concat, msg, verbatim
 from hasys.model.former_names import respell_command_line
 from hasys.model.placement_records import Phase
 from hasys.v1 import objects_pb2 as pb
@@ -118,4 +118,4 @@ def describe_record(record: pb.UnfinishedCommand, *, has_quorum: bool) -> str:
         )
     else:
         return describe_in_progress(record)
-    return concat(text, "\n  ", program_output(respell_command_line(record.remedy)))
+    return concat(text, "\n  ", verbatim(respell_command_line(record.remedy)))

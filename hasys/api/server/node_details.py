@@ -8,6 +8,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
 from hasys.config.state.rolling_plan import PlanFile
 from hasys.model.errors import Refused
+from hasys.model.secret_patterns import redact_lines
 from hasys.util.certificate_validity import read_validity
 from hasys.v1 import api_pb2 as api
 
@@ -44,7 +45,7 @@ def describe_rolling_run(file: PlanFile) -> api.RollingView | None:
         node=plan.node,
         step=plan.step,
         pending=plan.pending,
-        output=plan.output,
+        output=redact_lines(plan.output),
     )
     view.updated.FromNanoseconds(file.path.stat().st_mtime_ns)
     set_prose(view, message=plan.waiting if state == "Running" else plan.error)

@@ -13,7 +13,7 @@ from pathlib import Path
 from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.config import NodeConfig
 from hasys.config.state import records
-from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.coded_messages import concat, msg, verbatim
 from hasys.model.errors import HasysError, Refused
 from hasys.model.former_names import respell_command_line
 from hasys.node.membership.machine_verification import load_local_members
@@ -60,4 +60,4 @@ def describe_restore(record: pb.UnfinishedCommand) -> str:
         "longer running, run here:",
         time=format_time(record.since),
     )
-    return concat(text, "\n  ", program_output(respell_command_line(record.remedy)))
+    return concat(text, "\n  ", verbatim(respell_command_line(record.remedy)))

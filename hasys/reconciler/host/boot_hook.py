@@ -14,6 +14,7 @@ import anyio
 from hasys.config import BootCommand
 from hasys.model.coded_messages import concat
 from hasys.model.errors import HasysError
+from hasys.model.failure_reason_extraction import last_line
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
@@ -82,5 +83,5 @@ async def run_node_command(
     outputs.drain_pipe_to_file(file)
     if result.code == 0:
         return ""
-    last_line = output_files.last_line(file)
-    return concat(result.cause, ": " + last_line if last_line else "")
+    line = last_line(output_files.tail(file))
+    return concat(result.cause, ": " + line if line else "")

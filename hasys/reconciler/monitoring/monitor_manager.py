@@ -19,6 +19,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
+from hasys.model.failure_reason_extraction import last_line
 from hasys.model.farm_names import farm_of
 from hasys.model.value_class import value_class
 from hasys.monitors.agent_state_for_checks import AgentState
@@ -412,7 +413,7 @@ class MonitorManager:
                 )
             ) from None
         if result.exit_code != 0:
-            lines = result.output.strip().splitlines()
+            line = last_line(result.output)
             raise HasysError(
                 msg(
                     "agent.restart_command_failed",
@@ -420,6 +421,6 @@ class MonitorManager:
                     command=spec.command[0],
                     status=result.exit_code,
                 )
-                + (f": {lines[-1][:200]}" if lines else "")
+                + (": " + line if line else "")
             )
         return msg("agent.restart_command_succeeded", "{command} succeeded", command=spec.command[0])

@@ -18,8 +18,8 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.linux import selinux
+from hasys.model.log_format import redact_log
 from hasys.model.output_decoding import decode_output
-from hasys.model.secret_patterns import redact_log
 from hasys.util.files import open_regular
 
 REPLICA_GROUP_PREFIX = ".copies."
@@ -187,12 +187,6 @@ def tail(path: Path, offset: int = 0, limit: int = TAIL_BYTES) -> str:
 def redacted_tail(path: Path, offset: int = 0) -> str:
     """Return :func:`tail` without secrets. More is read, because the cut could separate a secret from its name."""
     return redact_log(tail(path, offset, 2 * TAIL_BYTES)).encode()[-TAIL_BYTES:].decode("utf-8", "ignore")
-
-
-def last_line(path: Path) -> str:
-    """Return the last non-empty line of the file, cut to 200 characters."""
-    lines = [line.strip() for line in tail(path).splitlines()]
-    return next((line for line in reversed(lines) if line), "")[:200]
 
 
 def _truncate_keeping_tail(path: Path) -> None:

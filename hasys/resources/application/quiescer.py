@@ -33,7 +33,7 @@ from hasys.linux.cgroup import QUIESCE_DIR
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.secret_patterns import redact_log
+from hasys.model.log_format import redact_log
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.process import CommandSpec, Process

@@ -15,6 +15,7 @@ import anyio
 from hasys.api.schema.kinds.ocf_resource import instance_name
 from hasys.model.coded_messages import msg, program_output
 from hasys.model.farm_names import is_instance
+from hasys.model.secret_patterns import redact_lines
 from hasys.ocf import agents, secrets
 from hasys.ocf.environment import STATE_DIRECTORY, SYSTEM_PATH, action_environment, action_timeout
 from hasys.ocf.exit_codes import ACTIVE_CODES, describe_exit_code, exit_reason
@@ -110,7 +111,7 @@ class ActionRunner:
         """Return the end of an output file without secrets."""
         if self._masked and len(output.encode()) > output_files.TAIL_BYTES - 8:
             output = output.partition("\n")[2]  # The first line was cut, possibly in the middle of a secret.
-        return secrets.redact(output, self._masked)
+        return redact_lines(secrets.redact(output, self._masked))
 
     async def probe(self, *, max_timeout: float | None = None) -> ActionResult:
         """Run a one-time monitor action, which agents answer without assuming that the service should be running."""

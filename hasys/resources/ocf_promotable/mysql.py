@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.api.schema.kinds.ocf_resource import is_standard_agent
-from hasys.model.coded_messages import msg, program_output
+from hasys.model.coded_messages import msg
+from hasys.model.failure_reason_extraction import last_line
 from hasys.ocf.environment import SYSTEM_PATH
 from hasys.resources import disk_threads
 from hasys.resources.driver import TemporaryError
@@ -243,7 +244,7 @@ class Client:
             columns = dict(re.findall(r"^ *(\w+): (.*)$", output, re.MULTILINE))
             if result.status == 0:
                 return ReplicaStatus(columns)
-            cause = program_output(result.stderr.strip().rpartition("\n")[2][:200])
+            cause = last_line(result.stderr)
         raise TemporaryError(
             msg(
                 "promotable.query_failed",

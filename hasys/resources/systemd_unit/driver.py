@@ -26,7 +26,7 @@ import anyio
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.secret_patterns import redact_log
+from hasys.model.log_format import redact_log
 from hasys.model.unit_status import UnitStatus
 from hasys.resources.application.cgroup import CompositeCgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit

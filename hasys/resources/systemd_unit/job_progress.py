@@ -138,7 +138,7 @@ class JobDeadline(Deadline):
                 elif not progress and self._has_longer_timer:
                     progress = await self._find_activity(status)
                 if progress and status["StatusText"]:
-                    return join_texts(": ", (progress, program_output(status["StatusText"][:_MAX_STATUS_LENGTH])))
+                    return join_texts(": ", (progress, program_output(status["StatusText"])[:_MAX_STATUS_LENGTH]))
         return progress
 
     async def _find_activity(self, status: UnitStatus) -> str:

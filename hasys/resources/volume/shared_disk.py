@@ -22,7 +22,8 @@ from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat
 from hasys.model import mount_table as tables
 from hasys.model.advised_commands import shell_word
-from hasys.model.coded_messages import concat, join_texts, msg, program_output
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.failure_reason_extraction import last_line
 from hasys.model.mount_table import Mount
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
@@ -166,7 +167,9 @@ class SharedDiskDriver(Driver):
                     outage = self._path_watch.outage
                     if not outage and await self._rescan_size():
                         continue
-                    self.set_state(State.FAILED, outage or str(e), output=output_files.tail(self._paths.output_file()))
+                    self.set_state(
+                        State.FAILED, outage or str(e), output=output_files.redacted_tail(self._paths.output_file())
+                    )
                     return
             mount = self._find_mount()
             if mount is not None and await self._fail_if_broken(mount):
@@ -421,10 +424,10 @@ class SharedDiskDriver(Driver):
             result = await script_runner.run(CommandSpec(argv), cgroup, output_files.pipe_path(file), deadline)
         self._paths.outputs.drain_pipe_to_file(file)
         if result.code not in ok_codes:
-            output_tail, detail = output_files.tail(file), output_files.last_line(file)
+            output_tail = output_files.redacted_tail(file)
             if "MMP: device currently active" in output_tail:
                 raise PermanentError(self._multi_mount_protection_message)
-            message = concat(argv[0], ": ", result.describe(program_output(detail)))
+            message = concat(argv[0], ": ", result.describe(last_line(output_tail)))
             raise (DeviceBusy if "already mounted or mount point busy" in output_tail else PermanentError)(message)
 
     @property

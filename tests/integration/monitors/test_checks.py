@@ -648,3 +648,11 @@ def test_errors_are_combined_for_any_and_all() -> None:
     assert combine_errors(mpb.Any, {"a": "bad", "b": ""}).ok
     assert combine_errors(mpb.Any, {"a": "bad", "b": "worse"}).error == "bad; worse"
     assert combine_errors(mpb.All, {"a": "bad", "b": ""}).error == "bad"
+
+
+@pytest.mark.parametrize("status", [0, 1])
+async def test_script_result_has_no_password_from_the_output(status: int) -> None:
+    script = f"echo cannot connect to postgresql://app:$SECRET@db/shop; exit {status}"
+    spec = mpb.ScriptMonitor(command=["sh", "-c", script], maximum=1)
+    result = await ScriptCheck(spec, SubprocessRunner(), {"SECRET": "Kq7"}).run()
+    assert result.detail == "cannot connect to postgresql://(hidden)@db/shop"

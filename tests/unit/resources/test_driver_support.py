@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.failure_reason_extraction import last_line
 from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, process
@@ -94,7 +95,7 @@ def test_tail_in_euc_kr_is_readable(tmp_path: Path) -> None:
 def test_last_line_skips_empty_lines(tmp_path: Path) -> None:
     file = tmp_path / "log"
     file.write_text("first\nlast \n\n  \n")
-    assert output_files.last_line(file) == "last"
+    assert last_line(output_files.tail(file)) == "last"
 
 
 def test_truncated_output_keeps_complete_lines_from_the_end(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from hasys.features.drills.sandbox.unit_failures import COMMAND_PROPERTIES, LogF
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import error_lines
-from hasys.model.secret_patterns import redact_log
+from hasys.model.log_format import redact_log
 from hasys.resources.driver import TemporaryError
 from hasys.resources.systemd_unit.systemctl import JOURNAL_LINES, QUERY_TIMEOUT_SECONDS, Systemctl
 

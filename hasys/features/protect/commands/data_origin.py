@@ -13,7 +13,7 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.features.protect.steps.services import path_changes
 from hasys.features.protect.workflow.group_change import effects
 from hasys.features.protect.workflow.group_change.transition import GroupChange, holder_of
-from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.coded_messages import concat, msg, verbatim
 from hasys.model.errors import Refused
 from hasys.model.group_change import FileStamp
 from hasys.model.protected_paths import is_within
@@ -113,4 +113,4 @@ def _describe_lacking(node: str, path: str, holder: str) -> str:
         path=path,
         node=holder,
     )
-    return concat(problem, "\n  ", program_output(shlex.join(["rsync", "-asub", f"{host}:{source}", source])))
+    return concat(problem, "\n  ", verbatim(shlex.join(["rsync", "-asub", f"{host}:{source}", source])))

@@ -10,7 +10,7 @@ from hasys.cli.output.printing import print_message
 from hasys.features.protect.steps.services.generated import offers, unit_files
 from hasys.features.protect.steps.services.generated.program_unit import indent
 from hasys.features.protect.steps.services.generated.unit_files import GeneratedUnit
-from hasys.model.coded_messages import concat, join_texts, msg, program_output
+from hasys.model.coded_messages import concat, join_texts, msg, verbatim
 from hasys.model.preparation import Needs
 
 
@@ -40,7 +40,7 @@ def print_plan(units: Sequence[GeneratedUnit], report: ProposalReport) -> None:
         report.units[item.unit] = join_texts(" ", (reason, *notes))
         heading = msg("generated.new_unit", "New unit {path}:", path=item.files[0])
         text = indent(item.text.removeprefix(unit_files.HEADER))
-        print_message(concat(heading, "\n", program_output(text), "\n", join_texts(" ", notes)))
+        print_message(concat(heading, "\n", verbatim(text), "\n", join_texts(" ", notes)))
     if units:
         print_message(
             msg(

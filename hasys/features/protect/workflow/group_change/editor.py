@@ -12,7 +12,7 @@ from hasys.api.schema.linked_units import get_linked_units, update_linked_units
 from hasys.api.schema.local_paths import add_local_paths, add_local_units, remove_local_units
 from hasys.features.protect.workflow.jobs import build_resource
 from hasys.features.protect.workflow.service_manifest import MAX_GROUP_STOP_SECONDS, MAX_NAME_LENGTH, default_group_name
-from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.coded_messages import concat, msg, verbatim
 from hasys.model.compose import LAYER_PATH
 from hasys.model.directory_exclusions import Excluded, directory_exclusion, is_pattern, parse_exclusions
 from hasys.model.errors import Refused
@@ -242,7 +242,7 @@ class GroupEditor:
 
 def part_skipped_error(group: str, option: str, name: str) -> Refused:
     problem = msg("group_change.skips_part", "{name} is part of {group}; to remove it, run:", name=name, group=group)
-    return Refused(concat(problem, "\n  ", program_output(shlex.join(["hasys", "unprotect", group, option, name]))))
+    return Refused(concat(problem, "\n  ", verbatim(shlex.join(["hasys", "unprotect", group, option, name]))))
 
 
 def _rebase_exclusion(item: str, prefix: str) -> str:

@@ -15,7 +15,7 @@ from hasys.features.protect.workflow.group_change.editor import GroupEditor
 from hasys.features.protect.workflow.group_change.transition import GroupChange, holder_of
 from hasys.features.protect.workflow.jobs import remove_jobs, split_jobs
 from hasys.features.protect.workflow.procedures.session import Session
-from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.coded_messages import concat, msg, verbatim
 from hasys.model.errors import NotFound, Refused
 from hasys.model.scheduled_jobs import source_of
 from hasys.v1 import monitors_pb2 as mpb
@@ -143,9 +143,7 @@ def _check_remaining_paths(session: Session, change: GroupChange, units: Sequenc
             names=", ".join(units),
             paths=", ".join(used),
         )
-        raise Refused(
-            concat(problem, "\n  ", program_output(shlex.join(["hasys", "unprotect", change.group, *options])))
-        )
+        raise Refused(concat(problem, "\n  ", verbatim(shlex.join(["hasys", "unprotect", change.group, *options]))))
 
 
 def _warn(session: Session, change: GroupChange, units: Sequence[str]) -> None:

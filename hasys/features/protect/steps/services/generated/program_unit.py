@@ -23,7 +23,7 @@ from hasys.features.protect.steps.services.generated.unit_files import (
 )
 from hasys.features.protect.steps.services.path_selection import is_within
 from hasys.linux import procfs, selinux
-from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.coded_messages import concat, msg, verbatim
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings
 from hasys.util import systemd
@@ -58,7 +58,7 @@ def derive(unit: str, program: Program, starts: Sequence[Expansion]) -> Generate
             unit=unit,
         )
         draft = _render(unit, program, words, "-").encode(errors="replace").decode()
-        raise Refused(concat(summary, "\n", program_output(indent(draft))))
+        raise Refused(concat(summary, "\n", verbatim(indent(draft))))
     warnings = (
         msg(
             "generated.script_bypassed",
