@@ -65,7 +65,7 @@ demo: $(STAMP)  ## run a cluster on this machine and show a failover (root)
 
 page: $(STAMP) web $(HELP)  ## run the demo in the web manager, where you inject the faults (root)
 	@sh tools/debian.sh $(APT_DEMO)
-	@$(BIN)/hasys demo --manager
+	@$(BIN)/hasys demo --manager $(ARGS)
 
 # An unexpected skip is a failure: see tests/skips.py.
 test: export HASYS_STRICT_SKIPS := 1

@@ -16,7 +16,7 @@ from hasys.lab.cluster import Cluster, address_manifest, application_manifest, g
 from hasys.lab.forward import PortForward
 from hasys.lab.instruments import Instrument, Probe, Watch
 from hasys.lab.lab import Lab, missing
-from hasys.lab.playground import Playground
+from hasys.lab.playground import LOOPBACK, Playground, open_listener
 from hasys.lab.screen import Screen, open_screen
 from hasys.lab.shell import LabError
 from hasys.lab.verdict import Outage
@@ -27,11 +27,11 @@ _PAUSE_SECONDS = 2.0
 """The pause between two steps, which gives the viewer time to read."""
 
 
-def run(keep: bool = False, data: bool = False, manager: bool = False) -> int:
+def run(keep: bool = False, data: bool = False, manager: bool = False, listen: str = LOOPBACK) -> int:
     """Run the demo and return the exit status, which is 0 if the cluster behaved as expected.
 
     ``keep`` leaves the lab running afterwards, and ``data`` uses a database as the service. With ``manager``, the user
-    triggers the faults from the web manager.
+    triggers the faults from the web manager, which listens on the IP address ``listen``.
     """
     unmet = missing()
     if data and not unmet and not database.version():
@@ -42,7 +42,7 @@ def run(keep: bool = False, data: bool = False, manager: bool = False) -> int:
     signal.signal(signal.SIGTERM, _on_sigterm)
     try:
         demo_class = _DatabaseDemo if data else _WebDemo
-        return _run_with_manager(demo_class) if manager else _run_scripted(keep, demo_class)
+        return _run_with_manager(demo_class, listen) if manager else _run_scripted(keep, demo_class)
     except (LabError, TimeoutError, AssertionError) as e:
         click.echo(f"hasys demo failed: {e}", err=True)
         return 1
@@ -66,18 +66,21 @@ def _run_scripted(keep: bool, demo_class: type[_WebDemo]) -> int:
     return 0
 
 
-def _run_with_manager(demo_class: type[_WebDemo]) -> int:
+def _run_with_manager(demo_class: type[_WebDemo], listen: str) -> int:
     """Start the service and the web manager, and run until the user presses Ctrl-C."""
+    open_listener(listen).close()  # Fail before the cluster is created.
     with Lab() as lab:
         with open_screen() as screen:
             demo = demo_class(lab, screen)
             demo.build()
             demo.serve()
-        playground = demo.page()
+        playground = demo.page(listen)
         click.echo(f"\nOpen this page and power off a machine there: {playground.url}")
         click.echo(
             "(The certificate was just generated, so the browser shows a warning; accept it. Press Ctrl-C to stop.)"
         )
+        if listen == LOOPBACK:
+            click.echo("(Only this machine can open the page. For a browser elsewhere, add --listen ADDRESS.)")
         with closing(playground):
             playground.play(lambda: False)
     return 0
@@ -168,9 +171,9 @@ class _WebDemo:
         self._screen.say("no two machines ever held the address at the same time (each was probed every 4 ms)")
         self._screen.say(f"done in {time.monotonic() - self._started_at:.0f} s")
 
-    def page(self) -> Playground:
+    def page(self, listen: str) -> Playground:
         """Start the web manager for the cluster."""
-        return Playground(self._lab, self._cluster, self._service_probe, self._url or self.served)
+        return Playground(self._lab, self._cluster, self._service_probe, self._url or self.served, listen)
 
     def environment(self) -> dict[str, str]:
         """Return the environment with which ``hasys`` works without options in a kept lab."""

@@ -16,6 +16,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from ipaddress import ip_address
 from typing import Any
 
 from hasys.lab.cluster import Cluster, hasys_command
@@ -24,6 +25,7 @@ from hasys.lab.lab import Lab
 from hasys.lab.shell import LabError
 
 PORT = 7443
+LOOPBACK = "127.0.0.1"
 _UPDATE_SECONDS = 0.1
 """The interval at which the client's measurements are sent to the manager."""
 _OUTAGE_THRESHOLD_SECONDS = 0.25
@@ -33,8 +35,11 @@ _OUTAGE_THRESHOLD_SECONDS = 0.25
 class Playground:
     """A web manager for a running lab cluster."""
 
-    def __init__(self, lab: Lab, cluster: Cluster, service: Instrument, asked: str) -> None:
-        """Start the manager. ``service`` is a client that continuously sends requests to the address ``asked``."""
+    def __init__(self, lab: Lab, cluster: Cluster, service: Instrument, asked: str, listen: str = LOOPBACK) -> None:
+        """Start the manager on the host's IP address ``listen``.
+
+        ``service`` is a client that continuously sends requests to the address ``asked``.
+        """
         self._lab = lab
         self._cluster = cluster
         self._service_probe = service
@@ -43,9 +48,9 @@ class Playground:
         self._control, manager_control = socket.socketpair()
         self._control.setblocking(False)
         self._buffer = b""
-        listener = _listen()
+        listener = open_listener(listen)
         token = secrets.token_urlsafe(12)
-        self.url = f"https://{socket.gethostname()}:{listener.getsockname()[1]}/enter#{token}"
+        self.url = f"{format_origin(listener)}/enter#{token}"
         data_dir = lab.record.data / "manager"
         cluster.enroll_manager(data_dir / "clusters" / "demo", "admin")
         page_fd, control_fd = (fcntl.fcntl(sock.fileno(), fcntl.F_DUPFD, 20) for sock in (listener, manager_control))
@@ -116,12 +121,22 @@ class Playground:
         }
 
 
-def _listen() -> socket.socket:
+def open_listener(address: str = LOOPBACK) -> socket.socket:
     """Listen on the usual port, or on any free one if that is taken.
 
-    An early browser waits for the manager to start.
+    An early browser waits for the manager to start. Raises :class:`LabError` if the host cannot use the address.
     """
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with suppress(OSError):
+        return socket.create_server((address, PORT), family=family)
     try:
-        return socket.create_server(("", PORT))
-    except OSError:
-        return socket.create_server(("", 0))
+        return socket.create_server((address, 0), family=family)
+    except OSError as error:
+        raise LabError(f"cannot listen on {address}: {error.strerror}; use an address of this machine") from None
+
+
+def format_origin(listener: socket.socket) -> str:
+    """Return the start of the URL at which a browser reaches the socket."""
+    address, port = listener.getsockname()[:2]
+    host = socket.gethostname() if ip_address(address).is_unspecified else f"[{address}]" if ":" in address else address
+    return f"https://{host}:{port}"

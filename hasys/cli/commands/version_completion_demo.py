@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import textwrap
+from ipaddress import IPv4Address, IPv6Address, ip_address
 
 import click
 
 from hasys import __version__
 from hasys.cli.optional_dependencies import requires_extra
+from hasys.model.coded_messages import msg
 
 _WRAP_COLUMNS = 100
 _NO_BREAK_SPACE = "\xa0"
@@ -73,7 +75,13 @@ def completion(shell: str) -> None:
 @click.option(
     "--manager", is_flag=True, help="Open the web manager for the demo cluster, and simulate failures from there."
 )
-def demo(keep: bool, data: bool, manager: bool) -> int:
+@click.option(
+    "--listen",
+    type=ip_address,
+    metavar="ADDRESS",
+    help="With --manager, the IP address of the page, or 0.0.0.0 for all. Default: 127.0.0.1.",
+)
+def demo(keep: bool, data: bool, manager: bool, listen: IPv4Address | IPv6Address | None) -> int:
     """Run a demo cluster on this machine (root).
 
     Creates three machines from Linux namespaces and a web server behind a virtual IP address, then simulates a power
@@ -81,8 +89,11 @@ def demo(keep: bool, data: bool, manager: bool) -> int:
     """
     from hasys.cli.feature_table import MANAGER_SERVER
     from hasys.lab.demo import run
+    from hasys.lab.playground import LOOPBACK
 
+    if listen and not manager:
+        raise click.UsageError(msg("cli_demo.listen_needs_manager", "--listen applies only with --manager"))
     if manager:
         with requires_extra("manager"):
             MANAGER_SERVER.require()  # Fail before the cluster is created.
-    return int(run(keep, data, manager))
+    return int(run(keep, data, manager, str(listen or LOOPBACK)))
