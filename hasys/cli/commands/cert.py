@@ -295,15 +295,17 @@ def keep(path: Path) -> None:
     )
 
 
-@cert.command(short_help="Issue a client certificate for an administrator or user.")
+@cert.command(short_help="Issue a client certificate for a user or an administrator.")
 @click.argument("name")
 @renamed_option(
     "--user",
     "person",
     former="--person",
     is_flag=True,
-    help="Issue a user certificate, which has only the permissions that Access objects grant to NAME.",
+    help="Issue a user certificate, which has only the permissions that Access objects grant to NAME (the default).",
 )
+@click.option("--admin", is_flag=True,
+              help="Issue an administrator's certificate. Only replacing the CA can end its access.")  # fmt: skip
 @click.option("--days", type=click.IntRange(1, 3650), metavar="N",
               help="End the certificate after N days. Default: it renews itself while it is in use.")  # fmt: skip
 @_CA_OPTION
@@ -317,13 +319,15 @@ def keep(path: Path) -> None:
     help="Directory to create for the certificate and client settings.",
 )
 @context_option
-def issue(name: str, person: bool, days: int | None, ca: Path, out: Path) -> None:
+def issue(name: str, person: bool, admin: bool, days: int | None, ca: Path, out: Path) -> None:
     """Issue a client certificate for NAME.
 
-    The certificate is an administrator's unless you pass --user. Client settings like those of the current context
-    are written next to it.
+    The certificate has only the permissions that Access objects grant to NAME, so deleting those revokes it. Client
+    settings like those of the current context are written next to it.
     """
-    if person:
+    if person and admin:
+        raise click.UsageError(msg("cli_cert.user_or_admin", "specify either --user or --admin"))
+    if not admin:
         _check_user_name(name)
     elif not DNS_LABEL.match(name):
         raise ConfigRefused(
@@ -350,7 +354,7 @@ def issue(name: str, person: bool, days: int | None, ca: Path, out: Path) -> Non
         raise ConfigRefused(
             msg("cli_cert.directory_exists", "{path} already exists; choose another directory", path=out)
         )
-    issued = authority.issue_client_certificate("person" if person else "admin", name, days)
+    issued = authority.issue_client_certificate("admin" if admin else "person", name, days)
     write_client_dir(out, authority, issued, cluster, servers)
     echo(
         msg(
@@ -361,6 +365,13 @@ def issue(name: str, person: bool, days: int | None, ca: Path, out: Path) -> Non
             path=(out / "client.yaml").resolve(),
         )
     )
+    if not (person or admin):
+        note = msg(
+            "cli_cert.needs_access",
+            "it has only the permissions that Access objects grant to {name}; see 'hasys help --manual access-control'",
+            name=name,
+        )
+        echo(note, err=True)
     if days is None:
         echo(msg("cli_cert.renews_itself", "it renews itself while it is in use; --days sets an end instead"), err=True)
 

@@ -92,16 +92,25 @@ def test_renew_with_ca_of_another_cluster_is_refused(hasys: Run, cluster_dir: Pa
     assert (cluster_dir / "n1" / "node.crt").read_bytes() == before
 
 
-def test_issue_creates_working_context_for_another_user(hasys: Run, cluster_dir: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("options", "role"), [([], "person"), (["--user"], "person"), (["--admin"], "admin")])
+def test_issue_creates_working_context_for_another_user(
+    hasys: Run, cluster_dir: Path, tmp_path: Path, options: list[str], role: str
+) -> None:
     out = tmp_path / "bob"
-    assert hasys("cert", "issue", "bob", "--ca", cluster_dir / "ca", "--out", out).exit_code == 0
+    assert hasys("cert", "issue", "bob", *options, "--ca", cluster_dir / "ca", "--out", out).exit_code == 0
     settings = yaml.safe_load((out / "client.yaml").read_text())
     assert settings == yaml.safe_load((cluster_dir / "client" / "client.yaml").read_text())
     certificate = read_certificate(out / "client.crt")
-    assert (pki.organizational_unit(certificate), pki.common_name(certificate)) == ("admin", "bob")
+    assert (pki.organizational_unit(certificate), pki.common_name(certificate)) == (role, "bob")
     ca = CertificateAuthority.load(cluster_dir / "ca").issued.certificate
     certificate.verify_directly_issued_by(ca)
     assert hasys("cert", "issue", "bob", "--ca", cluster_dir / "ca", "--out", out).exit_code == 1
+
+
+def test_issue_refuses_both_roles(hasys: Run, cluster_dir: Path, tmp_path: Path) -> None:
+    result = hasys("cert", "issue", "bob", "--user", "--admin", "--ca", cluster_dir / "ca", "--out", tmp_path / "bob")
+    assert has_message(result.stderr, "cli_cert.user_or_admin")
+    assert not (tmp_path / "bob").exists()
 
 
 @pytest.mark.parametrize("text", ["since: 2026-02-31", "a: " + "[" * 5000, "cluster: [", "[]", f"a: {'9' * 5000}"])

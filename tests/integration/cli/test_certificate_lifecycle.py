@@ -101,9 +101,9 @@ def test_only_clients_that_have_access_and_were_issued_to_renew_are_renewed(mach
     machines.form()
     access = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {role: Viewer, person: kim}\n"
     machines.cluster.run_ok("apply", "-f", "-", text=access)
-    renewing = [issue(machines, "script"), issue(machines, "kim", "--person")]
+    renewing = [issue(machines, "script", "--admin"), issue(machines, "kim", "--person")]
     guest, copy = (
-        issue(machines, "guest", "--days", "30"),
+        issue(machines, "guest", "--admin", "--days", "30"),
         shutil.copytree(machines.root / "n1/client", machines.root / "c"),
     )
     ending = [guest, copy, issue(machines, "left", "--person")]
@@ -131,7 +131,10 @@ def test_only_clients_that_have_access_and_were_issued_to_renew_are_renewed(mach
 def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients(machines: Machines) -> None:
     cluster, office = machines.cluster, machines.root / "office"
     machines.form()
-    guest, authority = issue(machines, "guest", "--days", "30"), pki.CertificateAuthority.load(machines.root / "n1/ca")
+    guest, authority = (
+        issue(machines, "guest", "--admin", "--days", "30"),
+        pki.CertificateAuthority.load(machines.root / "n1/ca"),
+    )
     issued = authority.issue_manager_certificate("office")
     write_client_dir(office, authority, issued, "real", load_context(guest).servers)
     assert has_message(cluster.run("cert", "renew", "--replace-ca").stderr, "cli_cert.replace_ca_unconfirmed")

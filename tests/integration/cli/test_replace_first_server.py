@@ -119,7 +119,9 @@ def test_administrator_certificate_of_a_removed_server_is_rejected_until_the_nam
 ) -> None:
     cluster = machines.cluster
     machines.form()
-    cluster.run_ok("cert", "issue", "admin-kim", "--ca", cluster.directory / "ca", "--out", machines.root / "kim")
+    cluster.run_ok(
+        "cert", "issue", "admin-kim", "--admin", "--ca", cluster.directory / "ca", "--out", machines.root / "kim"
+    )
     cluster.run_ok("member", "remove", "n2")
     machines.use("n2")
     cluster.wait_until(
