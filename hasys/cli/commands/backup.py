@@ -10,11 +10,13 @@ from pathlib import Path
 import click
 
 from hasys.cli import cluster_connection
+from hasys.cli.backup_passphrase import choose_passphrase
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, NoMajority, Refused
-from hasys.node.recovery.backup_encryption import encrypt, read_passphrase
+from hasys.node.recovery.backup_encryption import MAGIC as ENCRYPTED_MAGIC
+from hasys.node.recovery.backup_encryption import encrypt
 from hasys.node.recovery.backup_keys import KeyCollection, collect_keys
 from hasys.util.files import replace_file
 from hasys.v1.api_pb2 import BackupHeader
@@ -24,15 +26,22 @@ from hasys.v1.api_pb2 import BackupHeader
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--no-keys", is_flag=True, help="Leave out the CA and this machine's keys and settings.")
 @click.option("--passphrase-file", type=click.Path(path_type=Path), metavar="FILE",
-              help="Encrypt the backup with the passphrase in the first line of this file.")  # fmt: skip
+              help="Take the passphrase from the first line of this file. Default: ask for it.")  # fmt: skip
+@click.option("--no-encryption", is_flag=True,
+              help="Do not encrypt the backup. Anyone who can read it can then administer the cluster.")  # fmt: skip
 @context_option
-def backup(file: Path, no_keys: bool, passphrase_file: Path | None) -> None:
+def backup(file: Path, no_keys: bool, passphrase_file: Path | None, no_encryption: bool) -> None:
     """Back up the cluster's state, its CA and this machine's keys to FILE.
 
     The file contains everything that 'hasys cluster restore' needs, even on a new machine. It does not contain the data
-    of your services. Anyone who can read it can administer the cluster, so keep it in a safe place.
+    of your services. It is encrypted with a passphrase, which you must keep outside the cluster.
     """
-    passphrase = passphrase_file and read_passphrase(passphrase_file)
+    if no_encryption and passphrase_file:
+        raise click.UsageError(
+            msg("cli_backup.passphrase_or_plain", "specify either --passphrase-file or --no-encryption")
+        )
+    _check_replaceable(file)
+    passphrase = None if no_encryption else choose_passphrase(passphrase_file)
     try:
         header, data = asyncio.run(_download_backup())
     except NoMajority:
@@ -55,7 +64,7 @@ def backup(file: Path, no_keys: bool, passphrase_file: Path | None) -> None:
             count=len(data),
         )
     )
-    _describe_contents(keys)
+    _describe_contents(keys, is_encrypted=not no_encryption)
     if not no_keys and not keys.has_ca:
         warn(
             msg(
@@ -66,7 +75,25 @@ def backup(file: Path, no_keys: bool, passphrase_file: Path | None) -> None:
         )
 
 
-def _describe_contents(keys: KeyCollection) -> None:
+def _check_replaceable(file: Path) -> None:
+    """Raise ``Refused`` if the file is something other than an earlier backup, such as the passphrase."""
+    from hasys.store.backup_restore import MAGIC
+
+    try:
+        if file.is_file():
+            with file.open("rb") as stream:
+                if stream.read(len(MAGIC)) in (b"", MAGIC, ENCRYPTED_MAGIC):
+                    return
+        elif not file.exists():
+            return
+    except OSError as e:
+        raise Refused(f"{file}: {e.strerror}") from None
+    raise Refused(
+        msg("cli_backup.other_file", "{path} exists and is not a hasys backup; choose another name", path=file)
+    )
+
+
+def _describe_contents(keys: KeyCollection, *, is_encrypted: bool) -> None:
     """Say what the file contains. This goes to stderr, because scripts read the one line on stdout."""
     parts = [msg("cli_backup.part_state", "the cluster state")]
     if keys.has_ca:
@@ -78,7 +105,9 @@ def _describe_contents(keys: KeyCollection) -> None:
         msg("cli_backup.not_included", "not included: the data of your services, the quarantine, the web manager"),
         err=True,
     )
-    if keys.files:
+    if is_encrypted:
+        echo(msg("cli_backup.encrypted", "the file is encrypted; keep its passphrase outside the cluster"), err=True)
+    elif keys.files:
         echo(msg("cli_backup.private", "the file contains private keys; protect it like a root password"), err=True)
     for warning in keys.warnings:
         warn(warning)

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from hasys.cli.backup_passphrase import read_backup_file
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.cli.renamed_options import renamed_option
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.recovery.backup_encryption import decrypt
 
 if TYPE_CHECKING:  # The store is slow to import.
     from hasys.node.recovery.cluster_restore import RestorePlan
@@ -31,7 +31,7 @@ if TYPE_CHECKING:  # The store is slow to import.
 @click.option("--all-members", is_flag=True, help="Stop, restore and restart all members of a running cluster.")
 @click.option("--after", multiple=True, hidden=True, help="With --rejoin: first stop, once this member has stopped.")
 @click.option("--passphrase-file", type=click.Path(path_type=Path), metavar="FILE",
-              help="Decrypt the backup with the passphrase in the first line of this file.")  # fmt: skip
+              help="Take the passphrase from the first line of this file. Default: ask for it.")  # fmt: skip
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @renamed_option(
     "--base-dir",
@@ -120,7 +120,7 @@ def restore(
 def _read_backup(files: Sequence[Path], passphrase_file: Path | None) -> Backup:
     from hasys.store.backup_restore import decode_backup
 
-    backup = decode_backup(decrypt(files[0].read_bytes(), passphrase_file))
+    backup = decode_backup(read_backup_file(files[0], passphrase_file))
     if len(files) > 1 or backup.header.held:
         raise Refused(
             msg("cli_restore.one_file", "specify one backup; the files of 'hasys store hold' also need --config")
@@ -214,7 +214,7 @@ def _fill_data_directory(files: Sequence[Path], path: Path, passphrase_file: Pat
 
     config = load(path)
     try:
-        snapshot = select_newest([decode_backup(decrypt(file.read_bytes(), passphrase_file)) for file in files])
+        snapshot = select_newest([decode_backup(read_backup_file(file, passphrase_file)) for file in files])
         others = () if config.etcd is not None else fill(config, snapshot)
         if config.etcd is not None:
             from hasys.store.etcd.state_import import restore as fill_etcd

@@ -7,6 +7,7 @@ scrypt. The magic fixes its parameters, so a damaged file cannot demand more mem
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,8 +30,14 @@ def read_passphrase(file: Path) -> bytes:
     return _read_passphrases(file)[0]
 
 
+def list_forms(line: bytes) -> list[bytes]:
+    """Return the line without the spaces around it, and then as earlier versions used it. Omit what is too short."""
+    trimmed = line.decode("utf-8-sig", "surrogateescape").strip().encode(errors="surrogateescape")
+    forms = dict.fromkeys((trimmed, line))
+    return [form for form in forms if len(form.decode(errors="replace")) >= MIN_PASSPHRASE_LENGTH]
+
+
 def _read_passphrases(file: Path) -> list[bytes]:
-    """Return the first line without the spaces around it, and then as it is, which is how earlier versions used it."""
     try:
         with file.open("rb") as stream:
             line = next(iter(stream.readline(_MAX_LINE_BYTES + 1).splitlines()), b"")
@@ -45,9 +52,7 @@ def _read_passphrases(file: Path) -> list[bytes]:
                 count=_MAX_LINE_BYTES,
             )
         )
-    trimmed = line.decode("utf-8-sig", "surrogateescape").strip().encode(errors="surrogateescape")
-    forms = dict.fromkeys((trimmed, line))
-    if not (passphrases := [form for form in forms if len(form.decode(errors="replace")) >= MIN_PASSPHRASE_LENGTH]):
+    if not (passphrases := list_forms(line)):
         raise Refused(
             msg(
                 "backup_file.short_passphrase",
@@ -65,16 +70,23 @@ def encrypt(backup: bytes, passphrase: bytes) -> bytes:
     return header + _cipher(header, passphrase).encrypt(header[-_NONCE_BYTES:], backup, header)
 
 
-def decrypt(content: bytes, passphrase_file: Path | None) -> bytes:
-    """Return the backup in a file, which need not be encrypted. Raises ``Refused``."""
+def decrypt(content: bytes, passphrase_file: Path | None, ask: Callable[[], bytes] | None = None) -> bytes:
+    """Return the backup in a file, which need not be encrypted. Raises ``Refused``.
+
+    ``ask`` returns the passphrase if one is needed and there is no ``passphrase_file``.
+    """
     if not content.startswith(MAGIC):
         return content
-    if passphrase_file is None:
+    if passphrase_file is not None:
+        passphrases = _read_passphrases(passphrase_file)
+    elif ask is not None:
+        passphrases = list_forms(ask())
+    else:
         raise Refused(
             msg("backup_file.encrypted", "the backup is encrypted; specify its passphrase with --passphrase-file")
         )
     header = content[:_HEADER_BYTES]
-    for passphrase in _read_passphrases(passphrase_file):
+    for passphrase in passphrases:
         with suppress(InvalidTag, ValueError):
             return _cipher(header, passphrase).decrypt(header[-_NONCE_BYTES:], content[_HEADER_BYTES:], header)
     raise Refused(msg("backup_file.wrong_passphrase", "the passphrase is wrong, or the backup is damaged"))

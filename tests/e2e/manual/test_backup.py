@@ -4,6 +4,7 @@ import pytest
 
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
+from tests.support.backups.repositories import PASSPHRASE
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -74,14 +75,14 @@ def _make_n1_outdated(servers: Servers, item: str) -> None:
 def test_restore_starts_from_the_newest_replica(servers: Servers, pages: Reader) -> None:
     _create_groups(servers)
     _wait_redundant(servers)
-    pages.run_through("hasys cluster backup")
+    pages.run_through("hasys cluster backup", answers=f"{PASSPHRASE}\n{PASSPHRASE}")
     assert servers["n1"].run("stat -c %a /root/shop.backup").output.strip() == "600"
 
     # The backup names n1 as the primary. n1 then misses an order, and never learns of it before the restore.
     servers["n1"].run("systemctl disable hasys-shop-n1 && sync")
     _make_n1_outdated(servers, "mouse")
     servers["n1"].power_on()
-    pages.run_through("hasys cluster restore shop.backup")
+    pages.run_through("hasys cluster restore shop.backup", answers=PASSPHRASE)
     _wait_status(servers, "n1", "n2 may have newer data")
     pages.run_through("w# hasys cluster restore --rejoin")
     _wait_redundant(servers)
@@ -91,7 +92,10 @@ def test_restore_starts_from_the_newest_replica(servers: Servers, pages: Reader)
 
     # The same file again, after the groups were deleted by mistake.
     servers["n1"].run("hasys switchover db && hasys config delete group db && hasys config delete group files")
-    servers.follow("advanced/cluster-restore.md", "Restore the cluster state")
+    again = Reader(servers, "advanced/cluster-restore.md", ["Restore the cluster state"])
+    again.run_through("hasys cluster restore shop.backup", answers=PASSPHRASE)
+    again.run_rest()
+    again.assert_finished()
     _wait_redundant(servers)
     _expect_orders(servers, "n2", "keyboard", "mouse")
 
@@ -101,7 +105,7 @@ def test_restore_without_the_first_server_and_on_new_machines(servers: Servers, 
     _create_groups(servers)
     _wait_redundant(servers)
     n1, n2, w = servers["n1"], servers["n2"], servers["w"]
-    n1.run("cd /root && hasys cluster backup shop.backup && scp -q shop.backup 192.0.2.12:")
+    n1.run("cd /root && hasys cluster backup shop.backup --no-encryption && scp -q shop.backup 192.0.2.12:")
     n2.run("systemctl stop hasys-shop-n2")
     n2.run("systemctl disable hasys-shop-n2")
     servers.type("n2", "reboot")  # The replicas would keep following n1 without the agent.
@@ -145,7 +149,7 @@ def test_restore_finds_the_newest_replica_on_a_replacement_server(servers: Serve
     _create_groups(servers)
     _wait_redundant(servers)
     n2, w = servers["n2"], servers["w"]
-    n2.run("hasys cluster backup shop.backup")
+    n2.run("hasys cluster backup shop.backup --no-encryption")
     _make_n1_outdated(servers, "mouse")
     servers.boot("n4", software=["postgresql"], native_directories=["/srv"])
     n4, replace = servers["n4"], "hasys node replace n1 n4 --address 192.0.2.15"

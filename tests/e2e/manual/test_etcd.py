@@ -92,7 +92,7 @@ def test_create_and_restore(servers: Servers, page: Reader, client_files: Certif
     assert count_keys(servers, client_files)
 
     servers.create_web()
-    servers["n1"].run("hasys cluster backup shop.backup && hasys config delete group web")
+    servers["n1"].run("hasys cluster backup shop.backup --no-encryption && hasys config delete group web")
     assert servers.get(WEB) == ""
     page.values["ID"] = yaml.safe_load(servers["n1"].run("cat /etc/hasys/shop/n1/node.yaml").output)["clusterId"]
     page.run_until("etcdctl")

@@ -22,6 +22,7 @@ from tests.e2e.manual.administration import (
 from tests.e2e.manual.later_build import LATER_VERSION, later_package, later_wheel, wheel_libraries
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
+from tests.support.backups.repositories import PASSPHRASE
 from tests.support.lab.booted import lengthen_lease
 from tests.support.messages import has_message
 
@@ -134,6 +135,7 @@ def test_rolling_upgrade(servers: Servers, pages: Reader) -> None:
     probe.wait_answer(10)
     start = time.monotonic()
 
+    pages.run_through("hasys cluster backup", answers=f"{PASSPHRASE}\n{PASSPHRASE}")
     assert "w: store restarted" in pages.run_through("w# apt install")
     pages.run_through("n1# apt install")
     servers.wait_redundant("web")
@@ -155,6 +157,7 @@ def test_rolling_upgrade(servers: Servers, pages: Reader) -> None:
 
     servers["w"].run("rm hasys_*.deb")
     shutil.copy(servers.images.package, servers["w"].machine.root / "root")
+    pages.run_through("hasys cluster backup", answers=f"{PASSPHRASE}\n{PASSPHRASE}")
     assert "w: store restarted" in run(servers, "w", "apt install --allow-downgrades ./hasys_*.deb")
     assert LATER_VERSION not in run(servers, "w", "hasys --version")
     servers.wait_redundant("web")

@@ -213,7 +213,7 @@ def _replace_first_server(servers: Servers) -> str:
 
 def _restore_backup(servers: Servers) -> str:
     """Take a backup, move the databases to the new server, and restore the state in which they ran on the old one."""
-    run(servers, "n2", "hasys backup shop.backup")
+    run(servers, "n2", "hasys backup shop.backup --no-encryption")
     for database in DATABASES:
         run(servers, "n2", f"hasys switchover {database.unit} --to n4")
         _wait_for_new_row(servers, database)

@@ -95,7 +95,7 @@ def test_survivor_operates_its_groups_without_a_confirmation() -> None:
         pair.wait(lambda: phases(pair, "n1") == {"shop": "Stopped", "db": "Running"}, "only the database to start")
         assert "Primary" in pair.check("n1", "postgresql", "status")
         pair.check("n1", "postgresql", "restart", "db", "--force", "--yes")
-        pair.check("n1", "backup", str(pair.home("n1") / "backup"))
+        pair.check("n1", "backup", "--no-encryption", str(pair.home("n1") / "backup"))
 
         pair.power_on("n2")
         pair.wait(lambda: not [*(pair.home("n1") / "n1/data/stopped").iterdir()], "the leader to record the stop")

@@ -129,7 +129,7 @@ def test_members_can_be_added_and_removed_online(cluster: RealCluster) -> None:
 def test_backup_is_restored_only_into_empty_namespace(cluster: RealCluster) -> None:
     apply_group(cluster, "kept")
     file = cluster.directory / "backup"
-    cluster.run_ok("backup", file)
+    cluster.run_ok("backup", file, "--no-encryption")
     apply_group(cluster, "lost")
     restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")
     assert has_message(cluster.run_refused(*restore), "backup_restore.member_running")

@@ -235,7 +235,7 @@ def test_wiped_voter_does_not_count_for_quorum_while_another_is_down(cluster: Re
 def test_backup_is_restored_on_one_member_and_replicated_to_the_others(cluster: RealCluster) -> None:
     apply_group(cluster, "kept")
     file = cluster.directory / "backup"
-    assert has_message(cluster.run_ok("backup", file), "cli_backup.written", cluster="real")
+    assert has_message(cluster.run_ok("backup", file, "--no-encryption"), "cli_backup.written", cluster="real")
     assert file.stat().st_mode & 0o777 == 0o600
     apply_group(cluster, "lost")
     restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.model.errors import Refused
 from hasys.node.recovery.backup_keys import unpack_keys
-from hasys.store.backup_restore import decode_backup
+from hasys.store.backup_restore import MAGIC, decode_backup
 from hasys.v1.api_pb2 import BackupFile
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
@@ -32,8 +32,8 @@ def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
 def test_one_file_restores_the_state_and_lost_keys(cluster: RealCluster, tmp_path: Path) -> None:
     apply_group(cluster, "kept")
     file, bare, home = tmp_path / "shop.backup", tmp_path / "bare.backup", cluster.directory
-    cluster.run_ok("backup", file)
-    cluster.run_ok("backup", bare, "--no-keys")
+    cluster.run_ok("backup", file, "--no-encryption")
+    cluster.run_ok("backup", bare, "--no-keys", "--no-encryption")
     names = {entry.path for entry in decode_backup(file.read_bytes()).header.files}
     assert {"ca/ca.key", "ca/lease.secret", "client/client.key", "n1/node.yaml", "n1/node.key"} <= names
     assert b"PRIVATE KEY" not in bare.read_bytes()
@@ -66,7 +66,7 @@ def test_one_file_restores_the_state_and_lost_keys(cluster: RealCluster, tmp_pat
 @pytest.mark.slow
 def test_member_that_the_backup_lacks_can_replace_one_that_stays_dead(cluster: RealCluster, tmp_path: Path) -> None:
     file, home = tmp_path / "shop.backup", cluster.directory
-    cluster.run_ok("backup", file)
+    cluster.run_ok("backup", file, "--no-encryption")
     cluster.run_ok(*cluster.add_args("n4"))
     cluster.start(["n4"])
     cluster.wait_until_voter("n4")
@@ -112,3 +112,46 @@ def test_encrypted_backup_needs_its_passphrase(cluster: RealCluster, tmp_path: P
     assert (tmp_path / "new/ca/ca.key").read_bytes() == (cluster.directory / "ca/ca.key").read_bytes()
     file.write_bytes(file.read_bytes()[:10])
     assert has_message(cluster.run_refused(*restore, "--passphrase-file", right), "backup_file.wrong_passphrase")
+
+
+@pytest.mark.slow
+def test_backup_asks_for_a_passphrase_on_a_terminal(
+    cluster: RealCluster, hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.cli.backup_passphrase.is_interactive", lambda: True)
+    file, line = tmp_path / "shop.backup", " 서버 밖에 보관하는 긴 암호 문구\n"
+    cluster.run_ok("backup", file, text=2 * line)
+    assert b"PRIVATE KEY" not in file.read_bytes()
+
+    (tmp_path / "passphrase").write_text(line, "utf-8")
+    for home, options in (("typed", []), ("read", ["--passphrase-file", tmp_path / "passphrase"])):
+        result = hasys("restore", file, "--ca-only", "--home", tmp_path / home, *options, text="" if options else line)
+        assert result.exit_code == 0, result.output
+        assert (tmp_path / home / "ca/ca.key").read_bytes() == (cluster.directory / "ca/ca.key").read_bytes()
+
+
+@pytest.mark.parametrize(
+    ("options", "typed", "code"),
+    [
+        ([], None, "cli_backup.passphrase_required"),
+        (["--no-keys"], None, "cli_backup.passphrase_required"),
+        (["--no-encryption", "--passphrase-file=x"], None, "cli_backup.passphrase_or_plain"),
+        ([], "short\nshort\n", "cli_backup.typed_too_short"),
+        ([], "correct horse battery\ncorrect horse batter\n", "cli_backup.typed_differently"),
+    ],
+)
+def test_backup_without_a_sound_passphrase_keeps_the_earlier_file(
+    hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str], typed: str | None, code: str
+) -> None:
+    monkeypatch.setattr("hasys.cli.backup_passphrase.is_interactive", lambda: typed is not None)
+    (file := tmp_path / "shop.backup").write_bytes(MAGIC)
+    result = hasys("cluster", "backup", file, *options, text=typed)
+    assert result.exit_code != 0
+    assert has_message(result.stderr, code)
+    assert file.read_bytes() == MAGIC
+
+
+def test_backup_does_not_replace_another_kind_of_file(hasys: Run, tmp_path: Path) -> None:
+    (file := tmp_path / "passphrase").write_text("correct horse battery")
+    assert has_message(hasys("cluster", "backup", file, "--passphrase-file", file).stderr, "cli_backup.other_file")
+    assert file.read_text() == "correct horse battery"

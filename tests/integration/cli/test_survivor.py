@@ -143,7 +143,9 @@ def test_single_returning_member_does_not_vote_but_can_continue_in_turn(cluster:
     create_group(cluster, "before")
     cluster.kill("n1")
     backup = cluster.directory / "backup"
-    cluster.wait_until(lambda: cluster.run("backup", backup).exit_code == 0, "a backup without a majority")
+    cluster.wait_until(
+        lambda: cluster.run("backup", backup, "--no-encryption").exit_code == 0, "a backup without a majority"
+    )
     assert "before" in {obj.group.metadata.name for obj in parse_state(decode_backup(backup.read_bytes())).objects}
     cluster.kill("n2")
     survivor.continue_alone(plan(cluster, "n2"))

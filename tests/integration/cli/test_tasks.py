@@ -135,7 +135,9 @@ def test_administrator_task_starts_at_once_and_outlives_the_store(cluster: RealC
     with pytest.raises(Denied):
         manager.submit("lee", "version", elevated=True)
 
-    backup = manager.wait("kim", manager.submit("kim", "backup", "saved", elevated=True, files={"unused": b"x"}))
+    backup = manager.wait(
+        "kim", manager.submit("kim", "backup", "saved", "--no-encryption", elevated=True, files={"unused": b"x"})
+    )
     assert (backup.state, [file.name for file in backup.files]) == ("Succeeded", ["saved"]), backup.errors
     read = api.ReadTaskFileRequest(node="n2", id=backup.id, name="saved")
     assert len(manager.call("kim", "ReadFile", read, api.ReadTaskFileResponse).content) == backup.files[0].size
