@@ -25,11 +25,12 @@ from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout
 from hasys.cli.cluster_context_selection import NoClusterConfigured, context_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.lazy_group import KubectlFlagsCommand
-from hasys.cli.manifest_sources import file_option, read_manifest_files
+from hasys.cli.manifest_sources import file_option, read_manifest_files, recursive_option
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import warn
+from hasys.cli.unread_manifests import check_unread_files
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused, Unreached
@@ -52,6 +53,7 @@ _DROP_DELAY_SECONDS = 5
 @click.command(cls=KubectlFlagsCommand)
 @click.argument("files", metavar="[FILE|DIR|-]...", nargs=-1, type=click.Path())
 @file_option(required=False)
+@recursive_option
 @click.option(
     "--dry-run", is_flag=True, help="Validate the input and show what would change, without changing anything."
 )
@@ -62,7 +64,8 @@ _DROP_DELAY_SECONDS = 5
 @click.option(
     "--prune",
     is_flag=True,
-    help="Delete resources that belong to a group in the input but are not in the input themselves.",
+    help="Delete resources that belong to a group in the input but are not in the input themselves. Refuses if an "
+    "unread file below an input directory defines one of them.",
 )
 @click.option(
     "--base", type=click.Path(exists=True, dir_okay=False), metavar="FILE",
@@ -82,7 +85,7 @@ _DROP_DELAY_SECONDS = 5
 @multi_step(on_hangup="finish")
 def apply(
     files: Sequence[str], names: Sequence[str], dry_run: bool, offline: bool, prune: bool, base: str | None,
-    check_programs: bool, yes: bool, wait: bool, timeout: float, output: str,
+    recursive: bool, check_programs: bool, yes: bool, wait: bool, timeout: float, output: str,
 ) -> None:  # fmt: skip
     """Create or update objects from manifests.
 
@@ -103,7 +106,8 @@ def apply(
         raise click.UsageError(
             msg("cli_apply.offline_conflict", "--base and --check-programs need a cluster; omit them or --offline")
         )
-    manifests = load(read_manifest_files([*names, *files]))
+    inputs = [*names, *files]
+    manifests = load(sources := read_manifest_files(inputs, recursive=recursive))
     if offline:
         _validate_offline(manifests, output)
         return
@@ -116,13 +120,16 @@ def apply(
         timeout=timeout,
         base=original,
         requires_agents=check_programs,
-        files=[name if name == "-" else os.path.abspath(name) for name in (*names, *files)],
+        files=[name if name == "-" else os.path.abspath(name) for name in inputs],
+        recursive=recursive,
     )
     if check_programs and (
         missing := run_with_client(lambda cluster: find_missing_programs(cluster, manifests.objects, original or ()))
     ):
         raise Refused(join_texts("\n", missing))
     try:
+        if prune and any(map(os.path.isdir, inputs)) and (pruned := run_with_client(request.list_pruned)):
+            check_unread_files(inputs, [name for name, _ in sources], pruned)
         dropped = run_with_client(request.find_dropped_settings)
         if dry_run:
             dropped = replace(dropped, originals=[])
@@ -206,6 +213,7 @@ def _validate_offline(manifests: Manifests, output: str) -> None:
 @click.argument("what", metavar="[KIND NAME...]", nargs=-1, shell_complete=complete_selection)
 @group_option("The object's group, if several groups have an object of that name.")
 @file_option(required=False)
+@recursive_option
 @click.option(
     "--wait/--no-wait",
     default=True,
@@ -219,7 +227,7 @@ def _validate_offline(manifests: Manifests, output: str) -> None:
 @context_option
 def delete(
     what: Sequence[str], group: str, names: Sequence[str], wait: bool, dry_run: bool, gone_is_fine: bool,
-    timeout: float, output: str,
+    recursive: bool, timeout: float, output: str,
 ) -> None:  # fmt: skip
     """Delete objects by name or from manifests.
 
@@ -230,7 +238,7 @@ def delete(
         raise click.UsageError(msg("cli_delete.names_or_file", "specify either KIND NAME... or -f FILE"))
     request = DeleteRequest(gone_is_fine, dry_run, timeout=timeout if wait else 0.0, output=output)
     if names:
-        refs = [ref_of(obj) for obj in load(read_manifest_files(names), names_only=True).objects]
+        refs = [ref_of(obj) for obj in load(read_manifest_files(names, recursive=recursive), names_only=True).objects]
         run_with_client(lambda cluster: request.delete_objects_by_ref(cluster, refs))
         return
     selection = Selection(parse_targets(what), group)
@@ -253,6 +261,7 @@ class ApplyRequest:
     requires_agents: bool = False
     """Whether an OCF agent that is missing on only some nodes is an error."""
     files: Sequence[str] = ()
+    recursive: bool = False
     warnings: Sequence[str] = ()
     """Further warnings for the JSON output."""
     _unreleased: list[str] = field(default_factory=list, init=False)
@@ -262,6 +271,10 @@ class ApplyRequest:
         """Return the warnings about recorded settings that the manifests omit."""
         kinds = {Ref(ref.kind, "", "") for ref in self._desired_objects() if ref.group or ref.kind == "Group"}
         return find_dropped_settings(self.manifests.objects, await fetch_stored_objects(cluster, kinds))
+
+    async def list_pruned(self, cluster: ClusterClient) -> set[Ref]:
+        """Return the objects that would be pruned, without changing anything."""
+        return {ref async for ref, action in self._apply(cluster, dry_run=True) if action == "pruned"}
 
     async def run_with_text_output(self, cluster: ClusterClient) -> None:
         """Apply the manifests and print the result for each object as soon as it is known.
@@ -324,7 +337,8 @@ class ApplyRequest:
         if self.dry_run or not self.prune or len(groups) < 2:
             yield
             return
-        subject, remedy = f"apply.{groups[0]}", shlex.join(["hasys", "apply", "--prune", *self.files])
+        options = ["--prune", "--recursive"] if self.recursive else ["--prune"]
+        subject, remedy = f"apply.{groups[0]}", shlex.join(["hasys", "apply", *options, *self.files])
         changes = [change async for change in self._apply(cluster, dry_run=True) if change[1] != "unchanged"]
         pruned = {ref for ref, action in changes if action == "pruned"}
         may_move = any(ref.group not in ("", old.group) for ref, _ in changes if ref not in pruned for old in pruned)
