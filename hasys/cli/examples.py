@@ -182,7 +182,7 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys postgresql pooler db --remove",
     ],
     "postgresql backup setup": [
-        "hasys postgresql backup setup db --repository /mnt/backup",
+        "hasys postgresql backup setup db --repository /mnt/backup --config /etc/pgbackrest-db.conf",
         "hasys postgresql backup setup db --stanza main",
         "hasys postgresql backup setup db --start-at 03:30 --keep-full 4",
     ],
@@ -217,7 +217,10 @@ EXAMPLES: dict[str, list[str]] = {
     "data quarantine delete": ["hasys data quarantine delete ID"],
     "data downgrade": ["hasys data downgrade db"],
     "data rebuild": ["hasys data rebuild db n2"],
-    "cluster backup": ["hasys cluster backup shop.backup"],
+    "cluster backup": [
+        "hasys cluster backup shop.backup",
+        "hasys cluster backup shop.backup --passphrase-file /root/passphrase",
+    ],
     "cluster restore": [
         "hasys cluster restore shop.backup",
         "hasys cluster restore --rejoin",
@@ -260,7 +263,7 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys cluster cert renew /etc/hasys/shop/n1 /etc/hasys/shop/client --ca /etc/hasys/shop/ca",
     ],
     "cluster cert fetch-ca": ["hasys cluster cert fetch-ca"],
-    "cluster cert issue": ["hasys cluster cert issue lee --user --ca /etc/hasys/shop/ca --save-to /root/lee"],
+    "cluster cert issue": ["hasys cluster cert issue lee --ca /etc/hasys/shop/ca --save-to /root/lee"],
     "install": ["hasys install --config /etc/hasys/shop/n1/node.yaml --start"],
     "node uninstall": ["hasys node uninstall"],
     "node upgrade": ["hasys node upgrade --dry-run", "hasys node upgrade"],

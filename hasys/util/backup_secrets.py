@@ -76,5 +76,10 @@ def parse_environment(files: Mapping[str, str]) -> dict[str, str]:
 
 
 def database_config(repository: str, group: str) -> str:
-    """Return the file in which pgBackRest finds the credentials of a bucket. Its path is the same on every node."""
+    """Return the file with pgBackRest's passphrase and a bucket's credentials. Its path is the same on every node."""
     return f"/etc/pgbackrest/hasys-{group}-{repository_key(repository)}.conf"
+
+
+def is_database_config(path: str, group: str) -> bool:
+    """Return whether this is such a file for any repository. It keeps its name if a share is mounted elsewhere."""
+    return path.rpartition("-")[0] == database_config("", group).rpartition("-")[0]

@@ -15,7 +15,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused, TimedOut
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.node_calls import call_step
+from hasys.workflows.node_calls import CallFailed, call_step
 from hasys.workflows.postgresql.lookup import Database, find_database
 
 if TYPE_CHECKING:
@@ -45,12 +45,14 @@ async def set_up_backups(
     replace_archiving: bool = False,
     force: bool = False,
     read_only: bool | None = None,
+    requires_encryption: bool = False,
 ) -> SetupResult:
     """Set ``spec.backup`` of a database once its nodes have confirmed that they can use the repository.
 
     ``change`` modifies the present settings. With ``force``, a standby that cannot use the repository causes only a
-    warning. If ``read_only`` is None, the group only reads a stanza that belongs to another one. Raise ``HasysError``
-    on failure, in which case the spec is unchanged.
+    warning. If ``read_only`` is None, the group only reads a stanza that belongs to another one. With
+    ``requires_encryption``, another directory needs a configuration file, unless it already has the stanza. Raise
+    ``HasysError`` on failure, in which case the spec is unchanged.
     """
     database = await find_database(cluster, name)
     database.require_level(msg("feature.postgresql_backup", "a PostgreSQL backup"))
@@ -61,6 +63,18 @@ async def set_up_backups(
     await cluster.apply([_with_backup(database, spec)], dry_run=True)
     view, location = await fetch_database_view(cluster, database), _location(spec)
     primary = _running_primary(name, view)
+    is_new_directory = spec.repository not in ("", previous.repository)
+    if requires_encryption and is_new_directory and not spec.config and not await has_stanza(cluster, name, spec):
+        raise Refused(
+            msg(
+                "postgresql_backup.unencrypted",
+                "{path} has no readable stanza {stanza}, and a new one would not be encrypted; use 'hasys data backup "
+                "{group} --repository DIRECTORY', add --config with a file that sets a cipher, or add --no-encryption",
+                path=spec.repository,
+                stanza=spec.stanza,
+                group=database.group.metadata.name,
+            )
+        )
     prepare = postgresql_steps.backup_prepare(*database.key, location, replace_archiving, take_over=False)
     found = await call_step(cluster, primary, prepare)
     is_remembered = stanza_key(spec) in database.resource.spec.read_only_stanzas
@@ -97,6 +111,19 @@ async def set_up_backups(
         await call_step(cluster, primary, prepare)
     await cluster.apply([_with_backup(await find_database(cluster, name), spec)])
     return SetupResult(spec, found["needs_restart"], found["is_foreign"])
+
+
+async def has_stanza(cluster: Client, name: str, spec: pb.PostgreSQLBackup) -> bool:
+    """Return whether the primary of a database can read an existing stanza with these settings."""
+    database = await find_database(cluster, name)
+    primary = _running_primary(name, await fetch_database_view(cluster, database))
+    try:
+        await call_step(cluster, primary, postgresql_steps.backup_check(*database.key, _location(spec)))
+    except CallFailed as error:
+        if not error.has_ended:
+            raise
+        return False
+    return True
 
 
 def _must_only_read(spec: pb.PostgreSQLBackup, found: actions.StanzaFacts, level: int) -> bool:

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from hasys.lab import database
 from hasys.lab.shell import until
+from hasys.node.config_discovery import CONFIG_VARIABLE
 from hasys.util.backup_secrets import database_config
+from tests.support.backups.repositories import PASSPHRASE
 from tests.support.backups.servers import MINIO
 from tests.support.lab import booted, replicated_directory
 from tests.support.lab.environment import lab_or_skip
@@ -32,8 +36,8 @@ spec: {path: /srv}
 """
 
 
-@pytest.fixture(scope="module")
-def cluster() -> Iterator[Cluster]:
+@contextmanager
+def open_servers() -> Iterator[Cluster]:
     if not (database.version() and shutil.which("pgbackrest")):
         pytest.skip("needs PostgreSQL and pgBackRest")
     with lab_or_skip() as lab:
@@ -44,13 +48,23 @@ def cluster() -> Iterator[Cluster]:
             database.install(cluster.machine(name), starts=False)
             cluster.machine(name).run("install", "-d", "-o", "postgres", "-g", "postgres", LOCKS)
             cluster.machine(name).run("mount", "-t", "tmpfs", "tmpfs", LOCKS)
-        first = cluster.machine("n1")
-        first.run("pg_ctlcluster", "--skip-systemctl-redirect", database.version(), "main", "start", timeout=60)
         cluster.wait_ready(60)
-        options = ("--address", "10.77.0.101/24", "--out", str(lab.record.data / "db.yaml"), "--apply")
-        first.run("env", f"HOME={first.disk}", *cluster.command("new", "postgresql", *options), timeout=120)
-        wait_for_standby(cluster)
         yield cluster
+
+
+def create_database(cluster: Cluster) -> None:
+    first = cluster.machine("n1")
+    first.run("pg_ctlcluster", "--skip-systemctl-redirect", database.version(), "main", "start", timeout=60)
+    options = ("--address", "10.77.0.101/24", "--out", str(cluster.lab.record.data / "db.yaml"), "--apply")
+    first.run("env", f"HOME={first.disk}", *cluster.command("new", "postgresql", *options), timeout=120)
+    wait_for_standby(cluster)
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    with open_servers() as servers:
+        create_database(servers)
+        yield servers
 
 
 def wait_for_standby(cluster: Cluster) -> None:
@@ -70,6 +84,30 @@ def sql(cluster: Cluster, statement: str) -> str:
     return cluster.machine("n1").run("runuser", "-u", "postgres", "--", "psql", "-qXtAc", statement).strip()
 
 
+def test_the_passphrase_restores_an_encrypted_database_from_a_moved_share(tmp_path: Path) -> None:
+    (passphrase := tmp_path / "passphrase").write_text(PASSPHRASE)
+    with open_servers() as old:
+        create_database(old)
+        sql(old, "create table t as select 7 as n")
+        shutil.copy(passphrase, files := old.lab.record.data)
+        run(old, f"data backup db --repository {files}/repository --passphrase-file {files}/passphrase --yes")
+        for node in old.nodes:
+            old.lab.power_off(node)
+        subprocess.run(["mv", files / "repository", tmp_path], check=True)
+    assert not is_readable(tmp_path / "repository")
+    with open_servers() as new:
+        shutil.copy(passphrase, files := new.lab.record.data)
+        subprocess.run(["mv", tmp_path / "repository", files / "moved"], check=True)
+        command = f"data restore --repository {files}/moved --passphrase-file {files}/passphrase --yes"
+        own = f"{CONFIG_VARIABLE}={new.folder}/n1/node.yaml"
+        output = new.machine("n1").run("env", own, *new.command(*command.split()), timeout=400)
+        assert has_message(output, "bare_restore.new_stanza"), output
+        assert sql(new, "select n from t") == "7"
+        wait_for_standby(new)
+        run(new, f"data backup db --repository {files}/moved --yes")
+        assert not [file for file in files.glob("moved/pgbackrest/*/*/*.info") if b"[backrest]" in file.read_bytes()]
+
+
 def test_a_database_is_restarted_only_with_consent(cluster: Cluster) -> None:
     setup = f"data backup db --repository {cluster.lab.record.data}/repository"
     assert "hasys postgresql restart" in run(cluster, setup, status=1)
@@ -77,6 +115,44 @@ def test_a_database_is_restarted_only_with_consent(cluster: Cluster) -> None:
     listing = json.loads(run(cluster, "data backups db -o json"))
     assert listing["backups"][-1]["directories"] == []
     assert listing["databases"]["db"]["backups"][0]["type"] == "full"
+    assert not is_readable(cluster.lab.record.data / "repository")
+
+
+def is_readable(repository: Path) -> bool:
+    return b"[backrest]" in (repository / "pgbackrest/backup/db/backup.info").read_bytes()
+
+
+def check_restore(cluster: Cluster) -> None:
+    wait_for_standby(cluster)
+    sql(cluster, "create table kept as select 1 as n")
+    backup = re.findall(r"backup (\w{8}) is complete", run(cluster, "data backup db"))[-1]
+    sql(cluster, "drop table kept")
+    run(cluster, f"data restore db --backup {backup} --yes")
+    assert sql(cluster, "select n from kept") == "1"
+    sql(cluster, "drop table kept")
+    wait_for_standby(cluster)
+
+
+def test_an_unencrypted_stanza_is_continued_until_another_directory_is_chosen(cluster: Cluster) -> None:
+    old, new = cluster.lab.record.data / "old", cluster.lab.record.data / "new"
+    run(cluster, "data backup db --off --yes")
+    cluster.machine("n1").run("install", "-d", "-o", "postgres", f"{old}/pgbackrest")
+    setup = f"postgresql backup setup db --repository {old}/pgbackrest"
+    assert has_message(run(cluster, setup, status=1), "postgresql_backup.unencrypted")
+    run(cluster, f"{setup} --no-encryption")
+    run(cluster, "postgresql backup disable db --yes")
+    assert has_message(run(cluster, f"data backup db --repository {old} --yes"), "data_backup.stanza_unencrypted")
+    check_restore(cluster)
+
+    run(cluster, f"data backup db --repository {new} --yes")
+    assert (is_readable(old), is_readable(new)) == (True, False)
+    check_restore(cluster)
+
+    config = database_config(str(new), "db")
+    text = cluster.machine("n1").run("cat", config)
+    cluster.machine("n2").run("rm", config)
+    run(cluster, "node restart-process n2 agent")
+    until(lambda: cluster.machine("n2").run("sh", "-c", f"cat {config} || true") == text, 60, "n2 to write the file")
 
 
 @pytest.mark.skipif(not shutil.which(MINIO), reason="needs MinIO: sh tools/minio.sh")

@@ -200,7 +200,7 @@ def test_asynchronous_group_keeps_its_backups_working_across_upgrade_and_rollbac
             db.cluster.hasys("postgresql", "backup", "run", "db", timeout=TIMEOUT_SECONDS)
 
         setup = ("postgresql", "backup", "setup", "db", "--repository", str(repository), "--full-every", "0s")
-        db.cluster.hasys(*setup, timeout=TIMEOUT_SECONDS)
+        db.cluster.hasys(*setup, "--no-encryption", timeout=TIMEOUT_SECONDS)
         back_up()
         before = db.writer.confirmed()
         output = db.upgrade("--to", str(OLD))

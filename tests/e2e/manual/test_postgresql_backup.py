@@ -12,7 +12,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 AS_POSTGRES = "cd / && runuser -u postgres --"
 LOCAL_PSQL = f"{AS_POSTGRES} psql -At -v ON_ERROR_STOP=1"
-PGBACKREST = f"{AS_POSTGRES} pgbackrest --stanza=db --repo1-path=/mnt/backup/pgbackrest"
+CONFIG = "/etc/pgbackrest-db.conf"
+CIPHER = "[global]\ncompress-type=zst\nrepo1-cipher-type=aes-256-cbc\nrepo1-cipher-pass=PASSPHRASE\n"
+PGBACKREST = f"{AS_POSTGRES} pgbackrest --config={CONFIG} --stanza=db --repo1-path=/mnt/backup/pgbackrest"
 MOUNT = "mount /dev/sdb /mnt/backup"
 
 
@@ -31,6 +33,9 @@ def test_postgresql_backup(share: str, servers: Servers, pages: Reader) -> None:
     n1.run(f"mkdir /mnt/backup && {MOUNT}")
     n2.run("mkdir /mnt/backup")
 
+    for name in ("n1", "n2"):
+        servers.write(name, CONFIG, CIPHER)
+        servers[name].run(f"chgrp postgres {CONFIG} && chmod 640 {CONFIG}")
     pages.run_until("backup setup")
     setup = pages.remaining[0].text
     expect_phrases(pages, run_inline(servers, "n1", setup, status=1), "n2: ", "same repository", "--force")

@@ -33,7 +33,7 @@ def test_postgresql_restore(share: str, servers: Servers, page: Reader) -> None:
         machine.run("mkdir /mnt/backup && mount /dev/sdb /mnt/backup")
     servers.wait_redundant("db")
     n1.run("install -d -o postgres -g postgres -m 750 /mnt/backup/pgbackrest")
-    run_inline(servers, "n1", "hasys postgresql backup setup db --repository /mnt/backup/pgbackrest")
+    run_inline(servers, "n1", "hasys postgresql backup setup db --repository /mnt/backup/pgbackrest --no-encryption")
     run_inline(servers, "n1", "hasys postgresql restart db --yes")
     servers.wait_success("n1", "hasys events | grep 'completed a backup'")
     second = n1.run("date +%s").output.strip()  # pgBackRest records the end of a backup in whole seconds.

@@ -80,7 +80,7 @@ def backed_up_database(
         result.wait_for_standbys(1)
         result.sql("create table t (n int, inserted timestamptz default clock_timestamp())")
         # pgBackRest locks a stanza by its name in /tmp, which the labs that run at the same time share.
-        location = ("--repository", str(repository), "--stanza", f"db{os.getpid()}")
+        location = ("--repository", str(repository), "--no-encryption", "--stanza", f"db{os.getpid()}")
         cluster.hasys("postgresql", "backup", "setup", "db", *location, *schedule, timeout=120)
         result.back_up()
         yield result

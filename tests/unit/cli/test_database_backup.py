@@ -6,7 +6,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from hasys.api.schema.node_steps import postgresql_steps
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.node_calls import CallFailed
 from hasys.workflows.postgresql import backup as postgresql_backup
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import group_manifest, manifest_of
@@ -59,6 +61,17 @@ def copy(group: Group) -> Group:
     group.set_up(is_foreign=True)
     assert group.spec.backup.read_only
     return group
+
+
+@pytest.mark.parametrize("flag", ["--no-encryption", "--config=/etc/pgbackrest-db.conf"])
+def test_a_new_stanza_is_not_left_unencrypted_by_default(group: Group, flag: str) -> None:
+    group.primary.side_effect = CallFailed("n1", "no stanza")
+    assert has_message(group.set_up(status=1), "postgresql_backup.unencrypted")
+    assert (group.primary.await_count, group.spec.HasField("backup")) == (1, False)
+    group.primary.side_effect = None
+    group.set_up(flag, backups=0)
+    assert group.writes
+    assert sum(call.args[2].step is postgresql_steps.backup_check for call in group.primary.await_args_list) == 2
 
 
 def test_read_only_lasts_until_the_take_over(group: Group) -> None:

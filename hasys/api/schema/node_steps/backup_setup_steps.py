@@ -74,6 +74,11 @@ def prepare_database(secrets: str, cluster: str, config: str) -> None:
     """Give the user of a PostgreSQL cluster its directory in the repository, or else the file ``config``."""
 
 
+@step("node backup-setup write-cipher")
+def write_cipher(secrets: str, cluster: str, config: str) -> None:
+    """Give the user of a PostgreSQL cluster the file ``config``, with which pgBackRest encrypts a directory."""
+
+
 def _fewer_entries(page: EntryPage) -> Iterator[EntryPage]:
     return (EntryPage(page.entries[:length], has_more=True) for length in shorter_lengths(len(page.entries)))
 

@@ -35,6 +35,9 @@ def backup() -> None:
               "Default: the repository in the configuration file.")  # fmt: skip
 @click.option("--config", metavar="FILE",
               help="The configuration file of pgBackRest. Default: its own, or none with --repository.")  # fmt: skip
+@click.option(
+    "--no-encryption", is_flag=True, help="Allow a new --repository without --config, which is not encrypted."
+)
 @click.option("--stanza", metavar="NAME", help="The name of the database in the repository. Default: the group's name.")
 @click.option("--full-every", type=DurationParam(), metavar="DURATION",
               help="The interval between full backups, or 0s for no scheduled backups. Default: 168h.")  # fmt: skip
@@ -54,7 +57,9 @@ def backup() -> None:
               "Default: only read the stanza of another group.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Continue even if a standby cannot use the repository.")
 @context_option
-def setup(name: str, replace_archive_command: bool, force: bool, read_only: bool | None, **settings: Any) -> None:
+def setup(
+    name: str, replace_archive_command: bool, no_encryption: bool, force: bool, read_only: bool | None, **settings: Any
+) -> None:
     """Turn on WAL archiving and scheduled backups, or change their settings (administrators only).
 
     The command first checks that every node can use the repository. Settings that you omit keep their values. It
@@ -73,7 +78,14 @@ def setup(name: str, replace_archive_command: bool, force: bool, read_only: bool
 
     result = run_with_client(
         lambda cluster: workflow.set_up_backups(
-            cluster, name, change, warn, replace_archiving=replace_archive_command, force=force, read_only=read_only
+            cluster,
+            name,
+            change,
+            warn,
+            replace_archiving=replace_archive_command,
+            force=force,
+            read_only=read_only,
+            requires_encryption=not no_encryption,
         )
     )
     for line in _describe_setup(name, result):

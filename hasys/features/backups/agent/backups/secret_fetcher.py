@@ -11,6 +11,7 @@ import sys
 import anyio
 
 from hasys.config import NodeConfig
+from hasys.features.backups.database_location import uses_group_repository
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.util import async_commands, backup_secrets, commands
 from hasys.v1 import objects_pb2 as pb
@@ -43,9 +44,21 @@ class SecretFetcher:
         name, spec = group.metadata.name, group.spec.backup
         try:
             has_set = await anyio.Path(backup_secrets.secrets_directory(self._config.path, spec.secrets)).exists()
-            if not has_set or spec.repository.startswith("s3:"):  # A bucket's credentials also go to pgBackRest.
+            # A bucket's credentials also go to pgBackRest.
+            if not has_set or spec.repository.startswith("s3:") or await self._lacks_database_config(group):
                 await async_commands.run((*COMMAND, str(self._config.path), name), timeout=TIMEOUT_SECONDS)
         except (commands.CommandError, OSError) as error:
             log.warning("cannot get the backup secrets of %s from another node: %s", name, error)
             return False
         return True
+
+    async def _lacks_database_config(self, group: pb.Group) -> bool:
+        name = group.metadata.name
+        backups = [
+            item.spec.backup for item in self._cache.stored_resources(name).values() if isinstance(item, pb.PostgreSQL)
+        ]
+        for backup in backups:
+            is_generated = backup.config and uses_group_repository(backup, group.spec.backup.repository, name)
+            if is_generated and not await anyio.Path(backup.config).exists():
+                return True
+        return False

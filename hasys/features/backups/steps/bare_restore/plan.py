@@ -32,6 +32,7 @@ from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.preparation import StandbyPlan
 from hasys.model.protected_paths import is_within
+from hasys.util.backup_secrets import is_database_config
 from hasys.util.files import nearest_existing
 from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.group_settings.layout import Layout, group_ref
@@ -194,7 +195,8 @@ def _use_repository(plan: Plan, source: GroupSource) -> None:
     for backup in (spec.backup for ref, spec in layouts.databases(plan.objects).items() if ref.group == source.name):
         if old.startswith("/") and new.startswith("/") and is_within(backup.repository, old):
             backup.repository = os.path.normpath(os.path.join(new, os.path.relpath(backup.repository, old)))
-        if backup.repository and not backup.config and not os.path.isdir(backup.repository):
+        is_local = not backup.config or is_database_config(backup.config, source.name)  # Else it may name a host.
+        if backup.repository and is_local and not os.path.isdir(backup.repository):
             plan.obstacles.append(
                 msg(
                     "bare_restore.database_repository",

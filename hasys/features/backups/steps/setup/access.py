@@ -96,7 +96,7 @@ def _create(config: NodeConfig, files: dict[str, str], names: Sequence[str]) -> 
 
 
 def _store(config: NodeConfig, files: dict[str, str], names: Sequence[str]) -> Access:
-    if files[REPOSITORY].startswith("s3:") and DATABASE_PASSPHRASE not in files:
+    if files[REPOSITORY].startswith(("/", "s3:")) and DATABASE_PASSPHRASE not in files:
         files[DATABASE_PASSPHRASE] = databases.choose_passphrase(files)
     name = next((name for name in names if backup_secrets.read_set(config.path, name) == files), "")
     if not name:

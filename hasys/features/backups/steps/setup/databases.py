@@ -57,9 +57,14 @@ def choose_passphrase(files: Mapping[str, str]) -> str:
     """Return pgBackRest's passphrase. The database's user can read it, so it must not open the other backups."""
     pattern = Path(backup_secrets.database_config(files[REPOSITORY], "*"))
     for file in pattern.parent.glob(pattern.name):  # A restored file outlasts a change of restic's passphrase.
-        if match := re.search(rb"^repo1-cipher-pass=(\w+)$", read_or_empty(file), re.MULTILINE):
-            return match[1].decode()
+        if passphrase := _read_passphrase(file):
+            return passphrase
     return hashlib.pbkdf2_hmac("sha256", files[PASSPHRASE].strip().encode(), b"hasys-pgbackrest", _KEY_ROUNDS).hex()
+
+
+def _read_passphrase(config: Path) -> str:
+    match = re.search(rb"^repo1-cipher-pass=(\w+)$", read_or_empty(config), re.MULTILINE)
+    return match[1].decode() if match else ""
 
 
 def locate_bucket(files: Mapping[str, str]) -> ArbiterLocation:
@@ -70,10 +75,10 @@ def locate_bucket(files: Mapping[str, str]) -> ArbiterLocation:
     return parse_location(f"s3:/{url.path}", f"{url.scheme}://{url.netloc}", region)
 
 
-def _write_config(file: Path, files: Mapping[str, str], gid: int) -> None:
+def _describe_bucket(files: Mapping[str, str]) -> dict[str, object]:
     location, environment = locate_bucket(files), backup_secrets.parse_environment(files)
     url, (bucket, _, prefix) = urlsplit(location.endpoint), location.path.partition("/")
-    settings = {
+    return {
         "type": "s3",
         "path": Path("/", prefix, DATABASE_SUBDIRECTORY),
         "s3-bucket": bucket,
@@ -83,9 +88,13 @@ def _write_config(file: Path, files: Mapping[str, str], gid: int) -> None:
         "s3-uri-style": "path",
         "s3-key": environment["AWS_ACCESS_KEY_ID"],
         "s3-key-secret": environment["AWS_SECRET_ACCESS_KEY"],
-        "cipher-type": "aes-256-cbc",
-        "cipher-pass": files[DATABASE_PASSPHRASE],
     }
+
+
+def _write_config(file: Path, files: Mapping[str, str], gid: int) -> None:
+    """The file keeps its passphrase. After a restore onto new servers, no other may open the backups."""
+    settings = {} if files[REPOSITORY].startswith("/") else _describe_bucket(files)
+    settings |= {"cipher-type": "aes-256-cbc", "cipher-pass": _read_passphrase(file) or files[DATABASE_PASSPHRASE]}
     if not file.parent.exists():
         file.parent.mkdir()
         file.parent.chmod(0o755)

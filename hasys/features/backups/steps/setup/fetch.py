@@ -13,6 +13,7 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.features.backups.database_location import uses_group_repository
 from hasys.features.backups.steps.setup.databases import prepare_database
 from hasys.features.protect.steps.preparation.channel import connect, open_channel
 from hasys.model.errors import HasysError, Unavailable
@@ -26,12 +27,13 @@ async def fetch(config: NodeConfig, group: str) -> None:
     async with connect(config) as cluster:
         spec = (await cluster.get("Group", group)).group.spec
         databases = [obj.postgresql.spec for obj in (await cluster.list("PostgreSQL", group)).objects]
-    name, file = spec.backup.secrets, backup_secrets.database_config(spec.backup.repository, group)
+    name = spec.backup.secrets
     if not backup_secrets.read_set(config.path, name):
         peers = (node.name for node in spec.nodes if node.name != config.name)
         backup_secrets.write_set(config.path, name, await _read_from_any(config, peers, name))
-    for database in (database for database in databases if database.backup.config == file):
-        prepare_database(config, name, database.cluster, file)
+    for database in databases:
+        if database.backup.config and uses_group_repository(database.backup, spec.backup.repository, group):
+            prepare_database(config, name, database.cluster, database.backup.config)
 
 
 async def _read_from_any(config: NodeConfig, peers: Iterable[str], name: str) -> dict[str, str]:

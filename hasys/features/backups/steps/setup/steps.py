@@ -26,6 +26,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             steps.has_mark.handled_by(shared_directory.has_mark),
             steps.remove_mark.handled_by(shared_directory.remove_mark),
             steps.prepare_database.handled_by(partial(databases.prepare_database, config)),
+            steps.write_cipher.handled_by(partial(databases.prepare_database, config)),
             steps.list_files.handled_by(partial(access.list_files, config)),
         )
     )

@@ -8,15 +8,14 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.node_steps import backup_setup_steps as steps
+from hasys.features.backups.database_location import locate, uses_group_repository
 from hasys.features.backups.workflow.data.access import Dialog
 from hasys.features.backups.workflow.data.group_data import GroupData
-from hasys.model.backup_setup import DATABASE_SUBDIRECTORY
 from hasys.model.coded_messages import msg
-from hasys.util.backup_secrets import database_config
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
-from hasys.workflows.postgresql.backup import set_up_backups
+from hasys.workflows.postgresql.backup import has_stanza, set_up_backups
 from hasys.workflows.postgresql.restart import restart_pending
 from hasys.workflows.postgresql.settings import Servers
 
@@ -27,24 +26,15 @@ _MAX_FULL_BACKUPS = 9999
 _SETTINGS_TIMEOUT_SECONDS = 20.0
 
 
-def locate(repository: str, group: str) -> tuple[str, str] | None:
-    """Return pgBackRest's ``repository`` and ``config`` for a group's repository, or None if it cannot use that."""
-    if repository.startswith("/"):
-        return f"{repository}/{DATABASE_SUBDIRECTORY}", ""
-    if repository.startswith("s3:") and not repository.startswith("s3:http://"):
-        return "", database_config(repository, group)
-    return None
-
-
 def select_databases(data: GroupData, repository: str) -> dict[str, pb.PostgreSQL]:
     """Return the databases that will use the repository. One that was set up separately keeps its own settings."""
-    if (wanted := locate(repository, data.name)) is None:
+    if locate(repository, data.name) is None:
         return {}
-    own = (wanted, locate(data.spec.repository, data.name))
     return {
         name: item
         for name, item in data.databases.items()
-        if not item.spec.HasField("backup") or (item.spec.backup.repository, item.spec.backup.config) in own
+        if not item.spec.HasField("backup")
+        or any(uses_group_repository(item.spec.backup, own, data.name) for own in (repository, data.spec.repository))
     }
 
 
@@ -64,17 +54,34 @@ async def set_up_databases(
     dialog: Dialog,
 ) -> None:
     """``nodes`` are those that can use the repository. The user has been warned about the group's others."""
-    directory, config = locate(spec.repository, data.name) or ("", "")
     has_new_retention = (spec.keep, spec.append_only) != (data.spec.keep, data.spec.append_only)
     for name, database in databases.items():
         wanted = pb.PostgreSQLBackup(stanza=name.replace("/", "."))
         wanted.MergeFrom(database.spec.backup)
-        wanted.repository, wanted.config = directory, config
+        if not uses_group_repository(wanted, spec.repository, data.name):
+            wanted.repository, wanted.config = locate(spec.repository, data.name) or ("", "")
         fill_defaults(wanted)
         if not database.spec.HasField("backup") or (data.spec.repository and has_new_retention):
             wanted.keep_full = count_full_backups(spec, wanted)
-        for node in nodes if config else nodes[:1]:
-            await call_step(cluster, node, steps.prepare_database(spec.secrets, database.spec.cluster, config))
+        if wanted.repository:
+            await call_step(cluster, nodes[0], steps.prepare_database(spec.secrets, database.spec.cluster, ""))
+            plain = pb.PostgreSQLBackup(stanza=wanted.stanza, repository=wanted.repository)
+            # pgBackRest cannot add encrypted files to a stanza that is not encrypted.
+            if wanted.repository != database.spec.backup.repository and await has_stanza(cluster, name, plain):
+                wanted.config = ""
+        for node in nodes if wanted.config else ():
+            write = steps.write_cipher if wanted.repository else steps.prepare_database
+            await call_step(cluster, node, write(spec.secrets, database.spec.cluster, wanted.config))
+        if not wanted.config:
+            dialog.warn(
+                msg(
+                    "data_backup.stanza_unencrypted",
+                    "the backups of PostgreSQL {name} in {path} were begun without encryption, and stay so; to encrypt "
+                    "them, choose a new directory with --repository",
+                    name=name,
+                    path=wanted.repository,
+                )
+            )
 
         def change(settings: pb.PostgreSQLBackup, wanted: pb.PostgreSQLBackup = wanted) -> None:
             settings.CopyFrom(wanted)

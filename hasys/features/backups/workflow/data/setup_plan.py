@@ -116,7 +116,7 @@ def _explain_unsupported(name: str) -> str:
     return msg(
         "data_backup.database_unsupported",
         "PostgreSQL needs a directory or S3 with HTTPS; for a separate repository, run "
-        "'hasys postgresql backup setup {name} --repository DIRECTORY'",
+        "'hasys postgresql backup setup {name} --repository DIRECTORY --config FILE'",
         name=name,
     )
 
@@ -216,8 +216,6 @@ def list_warnings(plan: SetupPlan) -> Iterator[str]:
                 node=node,
             )
     yield from next(iter(plan.facts.values())).advice
-    if plan.databases and spec.repository.startswith("/"):
-        yield msg("data_backup.database_unencrypted", "in a directory, the backups of PostgreSQL are not encrypted")
     for name, database in data.databases.items():
         if name not in plan.databases and not database.spec.HasField("backup"):
             yield _explain_unsupported(name)

@@ -8,13 +8,14 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from hasys.api.schema.kinds import Resource, wrap
-from hasys.features.backups.workflow.data import setup, setup_plan
+from hasys.features.backups.workflow.data import database_setup, setup, setup_plan
 from hasys.features.backups.workflow.data.database_setup import count_full_backups
 from hasys.features.backups.workflow.data.group_data import GroupData
 from hasys.features.backups.workflow.data.setup_plan import DAY_SECONDS, Settings, SetupPlan
 from hasys.model.backup_setup import Access, NodeFacts
 from hasys.model.errors import Refused
 from hasys.model.snapshots import Snapshot
+from hasys.util.backup_secrets import database_config
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message, pattern
 
@@ -72,6 +73,36 @@ async def test_a_database_or_a_node_that_is_left_out_is_named() -> None:
 @pytest.mark.parametrize(("repository", "follows"), [("", True), ("/old/pgbackrest", True), ("/own", False)])
 async def test_a_database_with_its_own_repository_keeps_it(repository: str, follows: bool) -> None:
     assert bool((await plan(Settings("/new"), database(repository), previous="/old")).databases) is follows
+
+
+@pytest.mark.parametrize(
+    ("present", "has_plain_stanza", "config"),
+    [
+        ({}, False, database_config("/new", "shop")),
+        ({"repository": "/old/pgbackrest"}, False, database_config("/new", "shop")),
+        ({}, True, ""),
+        ({"repository": "/new/pgbackrest"}, False, ""),
+        (
+            {"repository": "/new/pgbackrest", "config": database_config("/old", "shop")},
+            False,
+            database_config("/old", "shop"),
+        ),
+    ],
+    ids=["first", "moved", "turned on again", "unencrypted", "restored with another mount point"],
+)
+async def test_only_a_new_stanza_in_a_directory_gets_a_new_cipher(
+    monkeypatch: pytest.MonkeyPatch, present: dict[str, str], has_plain_stanza: bool, config: str
+) -> None:
+    resource = pb.PostgreSQL(spec={"backup": {"stanza": "shop", **present}} if present else {})
+    planned, dialog = await plan(Settings("/new"), resource, previous="/old"), Mock(confirm=lambda _: False)
+    monkeypatch.setattr(database_setup, "call_step", call_step := AsyncMock())
+    monkeypatch.setattr(database_setup, "has_stanza", AsyncMock(return_value=has_plain_stanza))
+    monkeypatch.setattr(database_setup, "set_up_backups", set_up_backups := AsyncMock())
+    await database_setup.set_up_databases(Mock(), planned.data, planned.spec, planned.databases, ["n1", "n2"], dialog)
+    set_up_backups.call_args.args[2](stored := pb.PostgreSQLBackup())
+    assert (stored.repository, stored.config, dialog.warn.called) == ("/new/pgbackrest", config, not config)
+    writes = [call.args[1] for call in call_step.call_args_list if call.args[2].arguments["config"]]
+    assert writes == (["n1", "n2"] if config else [])
 
 
 @pytest.mark.parametrize(("days", "append_only", "count"), [(1, False, 2), (30, False, 6), (30, True, 0)])
