@@ -82,6 +82,15 @@ def test_apply_refuses_wrong_parameters_once_for_all_nodes(
     assert all(request.dry_run for request in simulated.sent(api.ApplyRequest))
 
 
+def test_password_is_refused_unless_it_is_already_stored(hasys: Run, simulated: SimulatedCluster) -> None:
+    text = manifest("directory: /srv, password: hunter2")
+    assert has_message(hasys("apply", "-f", "-", text=text).stderr, "ocf_check.new_secret")
+    assert not simulated.names("OcfResource")
+    simulated.apply(text)
+    assert hasys("apply", "-f", "-", text=text.replace("/srv", "/opt")).exit_code == 0
+    assert hasys("apply", "-f", "-", text=text.replace("hunter2", "hunter3")).exit_code == 1
+
+
 def test_required_parameter_may_be_in_the_secret_file(hasys: Run) -> None:
     assert hasys("apply", "-f", "-", text=manifest("", extra="  secretFile: /etc/cache.secret\n")).exit_code == 0
 
