@@ -21,6 +21,13 @@ _SECRET = re.compile(
 )
 # A password can contain "@", or "/" unless the text before it looks like a port.
 _URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/:\[]*+:(?!\d*+/)(?:(?!://)[^\s\"])+(?=@)")
+_PASSWORD_SETTING = re.compile(
+    r"""(?ix)
+    (?<!/)(?:passw(?:or)?d|passphrase|requirepass|(?<![a-z])(?<!proxy_)(?<!cgi_)pass|_pwd|secret|token|api_?key)
+    ["']?(?:\s*+(?:=>?|[:,])\s*+|\s++(?=\S++\s*+(?:$|--)))["']?+
+    (?!(?:yes|no|true|false|on|off|none|files?)\b)[^\s"'/$=:,]
+    """
+)
 _COLOR = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -32,6 +39,12 @@ def redact_text(text: str) -> str:
 def redact_lines(text: str) -> str:
     """Return a program's output without secrets, and without the colors that could separate a secret from its name."""
     return "".join(map(redact_text, _COLOR.sub("", text).splitlines(keepends=True)))
+
+
+def sets_password(config: str) -> bool:
+    """Return whether a configuration file has a password, and not only a comment, a switch or a path about one."""
+    lines = (line for line in config.splitlines() if not line.lstrip().startswith(("#", ";", "//")))
+    return any(_PASSWORD_SETTING.search(line) or _URL_CREDENTIALS.search(line) for line in lines)
 
 
 def _hide_value(match: re.Match[str]) -> str:

@@ -44,6 +44,7 @@ from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.machine_services import is_machine_unit
+from hasys.model.secret_patterns import sets_password
 from hasys.model.service_protection import (
     Account,
     Findings,
@@ -202,6 +203,7 @@ def inspect_units(
     warnings += skipped_units.describe_directories(outsiders, services, added, selection)
     files = [file for path in sorted(selection.files) if (file := _read_single_file(path))]
     files = [file for file in files if not (is_application and _SECRET.search(file.content))]
+    files = [file for file in files if not sets_password(file.content)]
     local_files = selection.files - {file.path for file in files}
     contents = [path for directory in sorted(selection.directories) for path in _list_contents(directory)]
     # The users of a container only happen to have the IDs of users of this machine.
