@@ -122,6 +122,11 @@ def is_readable(repository: Path) -> bool:
     return b"[backrest]" in (repository / "pgbackrest/backup/db/backup.info").read_bytes()
 
 
+def turn_off_archiving(cluster: Cluster) -> None:
+    run(cluster, "postgresql backup disable db --yes")
+    until(lambda: "pgbackrest" not in sql(cluster, "show archive_command"), 60, "the server to reload its settings")
+
+
 def check_restore(cluster: Cluster) -> None:
     wait_for_standby(cluster)
     sql(cluster, "create table kept as select 1 as n")
@@ -135,12 +140,12 @@ def check_restore(cluster: Cluster) -> None:
 
 def test_an_unencrypted_stanza_is_continued_until_another_directory_is_chosen(cluster: Cluster) -> None:
     old, new = cluster.lab.record.data / "old", cluster.lab.record.data / "new"
-    run(cluster, "data backup db --off --yes")
+    turn_off_archiving(cluster)
     cluster.machine("n1").run("install", "-d", "-o", "postgres", f"{old}/pgbackrest")
     setup = f"postgresql backup setup db --repository {old}/pgbackrest"
     assert has_message(run(cluster, setup, status=1), "postgresql_backup.unencrypted")
     run(cluster, f"{setup} --no-encryption")
-    run(cluster, "postgresql backup disable db --yes")
+    turn_off_archiving(cluster)
     assert has_message(run(cluster, f"data backup db --repository {old} --yes"), "data_backup.stanza_unencrypted")
     check_restore(cluster)
 
