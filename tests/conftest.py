@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import gc
 import os
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 pytest.register_assert_rewrite("tests.support")  # It must precede the first import from that package.
 
+from hasys.linux import virtual_platform  # noqa: E402
 from tests.support import blocking, loops  # noqa: E402
 from tests.support.dependencies import needs_lab  # noqa: E402
 from tests.support.waiting import InstantClock  # noqa: E402
@@ -31,6 +34,7 @@ settings.load_profile("any-machine")
 # Unlike the hasys processes, tests fork while gRPC is running. With fork support, the gRPC threads would restart in the
 # child and terminate it.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
+virtual_platform.FIRMWARE = Path(os.devnull)  # No result may depend on whether the host is a virtual machine.
 loops.install()
 gc.disable()  # Collection creates thousands of tests and no garbage.
 
@@ -62,6 +66,20 @@ def instant_waits(monkeypatch: pytest.MonkeyPatch) -> InstantClock:
     """Let the waits of ``hasys.util.waiting`` make all their attempts without pausing. Use it only against fakes."""
     monkeypatch.setattr("hasys.util.waiting.clock", clock := InstantClock())
     return clock
+
+
+@pytest.fixture
+def set_firmware(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[str, str], None]:
+    """Return a function that sets the vendor and the product that this process finds in the machine's firmware."""
+    monkeypatch.setattr(virtual_platform, "FIRMWARE", directory := tmp_path_factory.mktemp("firmware"))
+
+    def write(vendor: str, product: str) -> None:
+        (directory / "sys_vendor").write_text(f"{vendor}\n")
+        (directory / "product_name").write_text(f"{product}\n")
+
+    return write
 
 
 def pytest_runtest_logfinish() -> None:

@@ -17,7 +17,14 @@ import click
 
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
-from hasys.cli.router_setup import accept_router, ask_about_assumption, recommend_policy, verify_router
+from hasys.cli.router_setup import (
+    accept_platforms,
+    accept_router,
+    ask_about_assumption,
+    find_local_platform,
+    recommend_policy,
+    verify_router,
+)
 from hasys.config import ARBITER, GATEWAY, POLICIES, SAFE, Member
 from hasys.config.arbiter import parse_location
 from hasys.model.coded_messages import concat, msg
@@ -85,6 +92,8 @@ class InitOptions:
     detection: Detection | None = None
     is_confirmed: bool = False
     """Whether --yes has confirmed the conditions of the gateway policy."""
+    accepts_loss: bool = False
+    """Whether the policy gateway is allowed on a virtual machine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,19 +271,27 @@ def _choose_policy(options: InitOptions, members: Sequence[Member]) -> tuple[str
         return options.policy, options.router
     if options.policy == GATEWAY:
         router = check_router_option(GATEWAY, options.router or _prompt_router(members), members)
-        accept_router(router, members, is_confirmed=options.is_confirmed, is_interactive=True)
+        accept_router(
+            router, members, is_confirmed=options.is_confirmed, is_interactive=True, accepts_loss=options.accepts_loss
+        )
         return GATEWAY, router
     if options.policy:
         return options.policy, options.router
     default = GATEWAY if not options.router and recommend_policy(members) else SAFE
     while (policy := _prompt_two_node_policy(default)) == GATEWAY:
-        router, default = check_router_option(GATEWAY, options.router or _prompt_router(members), members), SAFE
+        default = SAFE
+        try:
+            is_virtual = accept_platforms(find_local_platform(members), accepts_loss=options.accepts_loss)
+        except Refused as error:
+            print_message(concat("  ", error))
+            continue
+        router = check_router_option(GATEWAY, options.router or _prompt_router(members), members)
         try:
             verify_router(router, members)
         except Refused as error:
             print_message(concat("  ", error))
             continue
-        if options.is_confirmed or ask_about_assumption():
+        if options.is_confirmed or is_virtual or ask_about_assumption():
             return GATEWAY, router
     return policy, options.router
 

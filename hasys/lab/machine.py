@@ -31,6 +31,7 @@ hostname "$name"
 for pair in $devices; do mount --bind "${pair%:*}" "${pair#*:}"; done
 umount -R -l /sys /run 2>/dev/null || true
 mount -t sysfs sysfs /sys
+[ ! -d /sys/class/dmi ] || mount -t tmpfs tmpfs /sys/class/dmi  # The host's firmware is not the machine's.
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount -t tmpfs -o mode=755 tmpfs /run
 echo "$name" > /run/hostname

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from hasys.model.coded_messages import msg
+from collections.abc import Mapping
+
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import Refused
 
 _ASSUMPTIONS = {
     "gateway": msg(
@@ -36,6 +39,10 @@ _ARBITER_ASSUMPTIONS = {
     ),
 }
 
+VIRTUAL_GATEWAY_REMEDY = msg(
+    "assumption.virtual_remedy", "add a witness, or use policy arbiter ('hasys help two-servers')"
+)
+
 
 def assumption_of(policy: str, arbiter: str = "") -> str:
     """Return the assumption of a two-node policy. It is "" for ``safe`` and for a majority, which need none.
@@ -50,3 +57,28 @@ def describe_assumption(policy: str, arbiter: str = "") -> str:
     if not (assumption := assumption_of(policy, arbiter)):
         return ""
     return msg("assumption.line", "policy {policy} assumes: {assumption}", policy=policy, assumption=assumption)
+
+
+def describe_virtual_risk(policy: str, platforms: Mapping[str, str]) -> str:
+    """Return why the policy's assumption is false, or "". ``platforms`` has each node's hypervisor or cloud, or ""."""
+    names = ", ".join(f"{node}: {platform}" for node, platform in sorted(platforms.items()) if platform)
+    if policy != "gateway" or not names:
+        return ""
+    return msg(
+        "assumption.virtual_risk",
+        "policy gateway is not safe on a virtual machine or in a cloud ({names}): after a pause or a network filter, "
+        "both nodes can serve, and acknowledged writes can be lost",
+        names=names,
+    )
+
+
+def describe_false_assumption(policy: str, platforms: Mapping[str, str]) -> str:
+    """Return :func:`describe_virtual_risk` with its remedy, or ""."""
+    return (risk := describe_virtual_risk(policy, platforms)) and concat(risk, "; ", VIRTUAL_GATEWAY_REMEDY)
+
+
+def require_physical_nodes(policy: str, platforms: Mapping[str, str]) -> None:
+    """Raise :class:`Refused` if a node is virtual and the policy assumes that it is not."""
+    if problem := describe_false_assumption(policy, platforms):
+        override = msg("assumption.virtual_override", "to accept that risk instead, add --accept-loss")
+        raise Refused(join_texts("; ", (problem, override)))

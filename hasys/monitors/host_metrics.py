@@ -12,6 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.linux.procfs import read_value
+from hasys.linux.virtual_platform import find_virtual_platform
 from hasys.monitors.cpu_memory_check import CpuSampler, memory_percent
 from hasys.monitors.interface_throughput_check import RateMeter
 from hasys.v1 import monitors_pb2 as mpb
@@ -60,6 +61,7 @@ def read_host_facts() -> mpb.HostFacts:
         processors=psutil.cpu_count() or 1,
         memory=psutil.virtual_memory().total,
         disks=_read_disk_models(),
+        virtual_platform=find_virtual_platform(),
     )
 
 

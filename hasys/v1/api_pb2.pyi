@@ -2743,6 +2743,7 @@ class NodeView(_message.Message):
     NETWORK_FAULTS_FIELD_NUMBER: _builtins.int
     DISK_FAILED_FIELD_NUMBER: _builtins.int
     AGENT_DOWN_FIELD_NUMBER: _builtins.int
+    VIRTUAL_PLATFORM_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     role: _builtins.str
@@ -2762,6 +2763,8 @@ class NodeView(_message.Message):
     """The disk that holds the node's store is not writable."""
     agent_down: _builtins.bool
     """The agent is not running, so `networks` and `figures` are not current."""
+    virtual_platform: _builtins.str
+    """The hypervisor or the cloud that runs the node. Empty if none is known."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -2825,11 +2828,12 @@ class NodeView(_message.Message):
         network_faults: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         disk_failed: _builtins.bool = ...,
         agent_down: _builtins.bool = ...,
+        virtual_platform: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost_since", b"lost_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "agent_down", b"agent_down", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "disk_failed", b"disk_failed", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "lost_since", b"lost_since", "maintenance", b"maintenance", "message", b"message", "message_code", b"message_code", "name", b"name", "network_faults", b"network_faults", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "agent_down", b"agent_down", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "disk_failed", b"disk_failed", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "lost_since", b"lost_since", "maintenance", b"maintenance", "message", b"message", "message_code", b"message_code", "name", b"name", "network_faults", b"network_faults", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version", "virtual_platform", b"virtual_platform"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5164,8 +5168,11 @@ class SetPolicyRequest(_message.Message):
 
     POLICY_FIELD_NUMBER: _builtins.int
     UNDO_FIELD_NUMBER: _builtins.int
+    ACCEPT_LOSS_FIELD_NUMBER: _builtins.int
     undo: _builtins.bool
     """Instead, return to the policy and the members from before the change in progress."""
+    accept_loss: _builtins.bool
+    """Allow the policy gateway although a node is a virtual machine or in a cloud."""
     @_builtins.property
     def policy(self) -> _objects_pb2.PolicyMode: ...
     def __init__(
@@ -5173,10 +5180,11 @@ class SetPolicyRequest(_message.Message):
         *,
         policy: _objects_pb2.PolicyMode | None = ...,
         undo: _builtins.bool = ...,
+        accept_loss: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy", "undo", b"undo"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "policy", b"policy", "undo", b"undo"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1748,6 +1748,7 @@ class HostFacts(_message.Message):
     MEMORY_FIELD_NUMBER: _builtins.int
     UPTIME_FIELD_NUMBER: _builtins.int
     DISKS_FIELD_NUMBER: _builtins.int
+    VIRTUAL_PLATFORM_FIELD_NUMBER: _builtins.int
     model: _builtins.str
     os: _builtins.str
     kernel: _builtins.str
@@ -1755,6 +1756,8 @@ class HostFacts(_message.Message):
     processors: _builtins.int
     memory: _builtins.int
     """In bytes."""
+    virtual_platform: _builtins.str
+    """The hypervisor or the cloud that the firmware names. Empty if none is recognized."""
     @_builtins.property
     def uptime(self) -> _duration_pb2.Duration: ...
     @_builtins.property
@@ -1772,10 +1775,11 @@ class HostFacts(_message.Message):
         memory: _builtins.int = ...,
         uptime: _duration_pb2.Duration | None = ...,
         disks: _abc.Iterable[_builtins.str] | None = ...,
+        virtual_platform: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["uptime", b"uptime"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disks", b"disks", "kernel", b"kernel", "memory", b"memory", "model", b"model", "os", b"os", "processor", b"processor", "processors", b"processors", "uptime", b"uptime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disks", b"disks", "kernel", b"kernel", "memory", b"memory", "model", b"model", "os", b"os", "processor", b"processor", "processors", b"processors", "uptime", b"uptime", "virtual_platform", b"virtual_platform"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

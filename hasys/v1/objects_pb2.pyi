@@ -6188,6 +6188,7 @@ class NodeStatus(_message.Message):
     WATCHDOG_FIELD_NUMBER: _builtins.int
     CERTIFICATE_ENDS_FIELD_NUMBER: _builtins.int
     STAYS_UP_FIELD_NUMBER: _builtins.int
+    VIRTUAL_PLATFORM_FIELD_NUMBER: _builtins.int
     MAINTENANCE_FIELD_NUMBER: _builtins.int
     REBOOT_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
@@ -6204,6 +6205,8 @@ class NodeStatus(_message.Message):
     """Nothing resets the node if it has no leader and cannot release a disk, so its being unreachable does not free any
     disk.
     """
+    virtual_platform: _builtins.str
+    """The hypervisor or the cloud that runs the node, as last reported. Empty if none is recognized or reported."""
     maintenance: _builtins.str
     """Who put the node in maintenance mode, and why. Empty if it is not in maintenance mode."""
     codes: _builtins.str
@@ -6245,13 +6248,14 @@ class NodeStatus(_message.Message):
         watchdog: _duration_pb2.Duration | None = ...,
         certificate_ends: _timestamp_pb2.Timestamp | None = ...,
         stays_up: _builtins.bool = ...,
+        virtual_platform: _builtins.str = ...,
         maintenance: _builtins.str = ...,
         reboot: Global___NodeReboot | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "reboot", b"reboot", "state_since", b"state_since", "watchdog", b"watchdog"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "fence_boot_id", b"fence_boot_id", "fence_confirmed", b"fence_confirmed", "maintenance", b"maintenance", "message", b"message", "networks", b"networks", "reboot", b"reboot", "shutdown_boot_id", b"shutdown_boot_id", "state", b"state", "state_since", b"state_since", "stays_up", b"stays_up", "version", b"version", "watchdog", b"watchdog"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "fence_boot_id", b"fence_boot_id", "fence_confirmed", b"fence_confirmed", "maintenance", b"maintenance", "message", b"message", "networks", b"networks", "reboot", b"reboot", "shutdown_boot_id", b"shutdown_boot_id", "state", b"state", "state_since", b"state_since", "stays_up", b"stays_up", "version", b"version", "virtual_platform", b"virtual_platform", "watchdog", b"watchdog"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -66,6 +66,10 @@ options:
   arbiter_ca:
     description: The file on this host with the CA certificate of the bucket's server.
     type: path
+  accept_loss:
+    description: Allow the policy C(gateway) on a virtual machine or in a cloud, where it can lose acknowledged writes.
+    type: bool
+    default: false
 attributes:
   check_mode:
     description: Reports the changes that the module would make.
@@ -119,6 +123,7 @@ def main() -> None:
             "arbiter": {"type": "path"},
             "arbiter_credentials": {"type": "path"},
             "arbiter_ca": {"type": "path"},
+            "accept_loss": {"type": "bool", "default": False},
         },
         supports_check_mode=True,
     )
@@ -179,6 +184,7 @@ def _build_init_args(params: dict[str, Any]) -> list[str]:
     for option in ("policy", "router", "arbiter", "arbiter_credentials", "arbiter_ca"):
         if params[option]:
             args += [f"--{option.replace('_', '-')}", params[option]]
+    args += ["--accept-loss"] * params["accept_loss"]
     return [*args, "--yes"] if params["policy"] == "gateway" else args
 
 

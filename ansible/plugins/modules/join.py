@@ -17,6 +17,10 @@ options:
   token:
     description: The token from M(hasys.cluster.invite). Not needed if the host is already a member.
     type: str
+  accept_loss:
+    description: Allow the policy C(gateway) on a virtual machine or in a cloud, where it can lose acknowledged writes.
+    type: bool
+    default: false
 attributes:
   check_mode:
     description: Reports whether the module would make a change.
@@ -46,7 +50,11 @@ from ansible_collections.hasys.cluster.plugins.module_utils.command import Hasys
 
 def main() -> None:
     module = AnsibleModule(
-        argument_spec={"cluster": {"type": "str", "required": True}, "token": {"type": "str", "no_log": True}},
+        argument_spec={
+            "cluster": {"type": "str", "required": True},
+            "token": {"type": "str", "no_log": True},
+            "accept_loss": {"type": "bool", "default": False},
+        },
         supports_check_mode=True,
     )
     hasys, cluster, token = Hasys(module), module.params["cluster"], module.params["token"]
@@ -55,10 +63,11 @@ def main() -> None:
         module.exit_json(changed=False)
     if module.check_mode:
         module.exit_json(changed=True)
+    options = ["--accept-loss"] * module.params["accept_loss"]
     if member:
-        output = hasys.run("install", "--config", member["config"], "--start")
+        output = hasys.run("install", "--config", member["config"], "--start", *options)
     elif token:
-        output = hasys.run("join", stdin=f"{token}\n")  # On stdin, the token stays out of the process list.
+        output = hasys.run("join", *options, stdin=f"{token}\n")  # On stdin, the token stays out of the process list.
     else:
         module.fail_json(msg=f"this host is not a member of {cluster}; pass a token from hasys.cluster.invite")
     module.exit_json(changed=True, said=output)

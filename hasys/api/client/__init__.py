@@ -418,12 +418,15 @@ class Client(ServerPool):
             "/hasys.v1.Maintenance/AddMember", request, api_pb2.ChangeMemberResponse, timeout, changes=True
         )
 
-    async def set_policy(self, policy: pb.PolicyMode | None, *, timeout: float = TIMEOUT) -> None:
+    async def set_policy(
+        self, policy: pb.PolicyMode | None, *, timeout: float = TIMEOUT, accept_loss: bool = False
+    ) -> None:
         """Begin to change the policy of a two-node cluster, or with None to undo the change in progress.
 
         The change is complete when the status has no ``policy_change``. Raise ``Refused`` with the reason.
+        ``accept_loss`` allows the policy ``gateway`` on virtual machines.
         """
-        request = api_pb2.SetPolicyRequest(policy=policy, undo=policy is None)
+        request = api_pb2.SetPolicyRequest(policy=policy, undo=policy is None, accept_loss=accept_loss)
         await self.call("/hasys.v1.Maintenance/SetPolicy", request, api_pb2.SetPolicyResponse, timeout, changes=True)
 
     async def remove_member(

@@ -127,6 +127,7 @@ def _node_json(node: api.NodeView) -> dict[str, Any]:
         "addresses": list(node.addresses),
         **({"figures": _metrics_json(node.figures)} if node.HasField("figures") else {}),
         "networks": dict(node.networks),
+        **({"virtualPlatform": node.virtual_platform} if node.virtual_platform else {}),
         **({"maintenance": node.maintenance} if node.maintenance else {}),
         "certificateEnds": format_time(node.certificate_ends) if node.HasField("certificate_ends") else "",
     }

@@ -67,7 +67,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "NodeSpec": Fields("role addresses api_port raft_port lease_port drained site copies"),
     "NodeStatus": Fields(
         "fence_confirmed fence_boot_id version state state_since shutdown_boot_id cut watchdog certificate_ends "
-        "stays_up",
+        "stays_up virtual_platform",
         shared_text="message maintenance networks", all_groups="reboot",
     ),
     "NodeReboot": Fields(all_groups="boot_id group epoch cause due"),
@@ -106,7 +106,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "CommitView": Fields("count median p90 p99 longest"),
     "NodeView": Fields(
         "name role state lease version guard cut figures certificate_ends addresses lost site message_code "
-        "network_faults disk_failed agent_down lost_since",
+        "network_faults disk_failed agent_down lost_since virtual_platform",
         shared_text="message maintenance networks",
     ),
     "LeaseView": Fields("valid epoch remaining"),
@@ -122,7 +122,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "DiskFigures": Fields("read written"),
     "MonitorFigure": Fields("group name value unit"),
     "ConnectionFigures": Fields("group address count"),
-    "HostFacts": Fields("model os kernel processor processors memory uptime disks"),
+    "HostFacts": Fields("model os kernel processor processors memory uptime disks virtual_platform"),
     "OwnProcess": Fields("role pid uptime restarts memory"),
     "InterfaceFigures": Fields("name gateways"),
     "GatewayFigures": Fields("address responds"),

@@ -135,9 +135,12 @@ def plan_report_mutations(
     for group, epoch in request.ended_refusals.items():
         mutations += _ended_refusal_mutations(request.node, group, epoch, machine)
     node = machine.get(Ref("Node", "", request.node))
-    if request.HasField("certificate_ends") and node is not None:
+    if node is not None:
         new = copy_object(node)
-        new.node.status.certificate_ends.CopyFrom(request.certificate_ends)
+        if request.HasField("certificate_ends"):
+            new.node.status.certificate_ends.CopyFrom(request.certificate_ends)
+        if request.figures.HasField("host"):
+            new.node.status.virtual_platform = escape_to_one_line(request.figures.host.virtual_platform)[:80]
         if new != node:  # the controllers write this status too
             version = node.node.metadata.resource_version
             mutations.append(store_pb2.Mutation(put_status=new, expect_version=version))

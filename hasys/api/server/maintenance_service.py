@@ -152,7 +152,8 @@ class MaintenanceService:
         """Begin or undo a change of the two-node policy. Raise ``Invalid`` or ``Refused`` if that is not possible."""
         call.caller.require_admin(msg("permission.change_policy", "change the two-node policy"))
         if not request.undo:
-            await self._change_policy(call, lambda planner: planner.set_policy(mode_of(request.policy)))
+            mode = mode_of(request.policy)
+            await self._change_policy(call, lambda planner: planner.set_policy(mode, accepts_loss=request.accept_loss))
             return api_pb2.SetPolicyResponse()
         record = self._planner().undo()
         if record.member and record.target != MAJORITY_MODE:

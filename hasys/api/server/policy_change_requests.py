@@ -27,6 +27,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.detection import needs_agreed_ttl
 from hasys.model.errors import CodedRefusal, ConfigRefused, Refused
 from hasys.model.message_codes import Code
+from hasys.model.two_node_assumptions import require_physical_nodes
 from hasys.store import cluster_policy, last_node
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -108,7 +109,7 @@ class PolicyChangePlanner:
         # The same two nodes are already on the way to a two-node policy.
         return replace(record, target=target, origin=MAJORITY_MODE, member=name, absent="", pair=frozenset())
 
-    def set_policy(self, requested: Mode) -> PolicyRecord:
+    def set_policy(self, requested: Mode, *, accepts_loss: bool = False) -> PolicyRecord:
         """Plan another policy. A request without settings keeps those of the present policy if it names that one."""
         record = self.record
         if record.target == MAJORITY_MODE and record.member:
@@ -120,7 +121,7 @@ class PolicyChangePlanner:
             target = replace(record.mode, stage="")
             self._check_objects(target.policy)
         else:
-            target = self._validated(requested, record.member)
+            target = self._validated(requested, record.member, accepts_loss=accepts_loss)
         # Each change passes through the mode safe, so the present mode counts only if none is in progress.
         if target.policy == SAFE and target not in (record.origin, record.target or record.mode):
             for fault in check_replica_commands(self._machine.list("Command")):
@@ -146,7 +147,7 @@ class PolicyChangePlanner:
             self._check_objects(record.origin.policy)
         return record.aim_at(record.origin)
 
-    def _validated(self, mode: Mode, third: str) -> Mode:
+    def _validated(self, mode: Mode, third: str, *, accepts_loss: bool = False) -> Mode:
         self._check_level()
         if mode in (self.record.origin, self.record.target) and mode.policy:
             self._check_objects(mode.policy)  # Its settings may be those of each node's node.yaml.
@@ -161,6 +162,9 @@ class PolicyChangePlanner:
             volumes = check_volume_networks(objects, self._machine) if mode.policy == ARBITER else ()
             for fault in (*volumes, *check_shared_disks(objects, mode.policy)):
                 raise CodedRefusal(concat(str(fault.ref), ": ", fault.message), Code.DATA_NEEDS_THIRD_VOTER)
+            if not accepts_loss:
+                nodes = (obj.node for obj in self._machine.list("Node") if obj.node.metadata.name != third)
+                require_physical_nodes(mode.policy, {n.metadata.name: n.status.virtual_platform for n in nodes})
         return replace(mode, ttl=self._choose_ttl(mode.policy))
 
     def _choose_ttl(self, policy: str) -> float:

@@ -20,7 +20,7 @@ from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.cli.renamed_options import renamed_option
-from hasys.cli.router_setup import accept_router, recommend_policy
+from hasys.cli.router_setup import ACCEPT_LOSS_OPTION, accept_router, recommend_policy
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, SAFE
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
@@ -114,9 +114,9 @@ _POLICY_NOTICES = {
     default="",
     shell_complete=lambda _context, _parameter, text: [p for p in POLICIES if p.startswith(text)],
     help="What two nodes without a witness do when they lose contact. safe (default): the Active keeps "
-    "serving, and a takeover needs an operator's command. gateway: the router decides. arbiter: a lock on shared "
-    "storage decides. alone-allowed: the Standby takes over, so both nodes serve if only the link between them has "
-    "failed.",
+    "serving, and a takeover needs an operator's command. gateway: the router decides (physical servers only). "
+    "arbiter: a lock on shared storage decides. alone-allowed: the Standby takes over, so both nodes serve if only the "
+    "link between them has failed.",
 )
 @click.option(
     "--router",
@@ -171,6 +171,7 @@ _POLICY_NOTICES = {
 @click.option(
     "-y", "--yes", is_flag=True, help="Do not ask for confirmation of --undo, or of the conditions of --policy gateway."
 )
+@ACCEPT_LOSS_OPTION
 @click.pass_context
 def init(
     ctx: click.Context,
@@ -199,6 +200,7 @@ def init(
     door_port: int | None,
     undo: bool,
     yes: bool,
+    accept_loss: bool,
 ) -> None:
     """Create a cluster, with keys and settings for every member.
 
@@ -247,14 +249,25 @@ def init(
         _check_machine(plan, start=start)  # Preparing the arbiter writes to its storage.
         plan = add_arbiter(plan, storage, _print_warning)
         if plan.router:
-            accept_router(plan.router, plan.members, is_confirmed=yes, is_interactive=_is_interactive())
+            accept_router(
+                plan.router, plan.members, is_confirmed=yes, is_interactive=_is_interactive(), accepts_loss=accept_loss
+            )
         elif plan.policy and not policy and start is not False:
             recommend_policy(plan.members)
     elif _is_interactive() and etcd is None:
         from hasys.cli.init_prompts import InitOptions, prompt_for_cluster
 
         options = InitOptions(
-            cluster, tuple(members), profile, policy, storage, out, router, detection, is_confirmed=yes
+            cluster,
+            tuple(members),
+            profile,
+            policy,
+            storage,
+            out,
+            router,
+            detection,
+            is_confirmed=yes,
+            accepts_loss=accept_loss,
         )
         plan, out, first_group = prompt_for_cluster(
             options, check_directories_absent, partial(_check_machine, start=start)

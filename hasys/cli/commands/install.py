@@ -13,6 +13,7 @@ import click
 
 from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output_translation import echo, warn
+from hasys.cli.router_setup import ACCEPT_LOSS_OPTION, check_new_node
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.advised_commands import shell_word
@@ -48,8 +49,11 @@ from hasys.node.shared_witness import installation, service
 @click.option("--command-files", "directory", type=click.Path(path_type=Path), metavar="DIR",
               help="Also install a unit that executes the command files in DIR. Needs --context.")  # fmt: skip
 @click.option("--unit-dir", type=click.Path(path_type=Path), default=UNIT_DIR, show_default=True, metavar="DIR")
+@ACCEPT_LOSS_OPTION
 @context_option
-def install(path: Path, write: bool, start: bool, remove: bool, directory: Path | None, unit_dir: Path) -> None:
+def install(
+    path: Path, write: bool, start: bool, remove: bool, directory: Path | None, unit_dir: Path, accept_loss: bool
+) -> None:
     """Install or remove the systemd units of a node.
 
     FILE is the node's node.yaml. Without --apply, --start or --remove, the units are printed and nothing is changed.
@@ -84,6 +88,7 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
             _print_units({service.UNIT: service.render_unit()}, unit_dir)
         return
     if write or start:
+        check_new_node(load(path), accepts_loss=accept_loss)
         install_service(
             path,
             start=start,

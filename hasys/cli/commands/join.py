@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 from pathlib import Path
 
 import click
@@ -10,6 +11,7 @@ import click
 from hasys.api.join.token import parse_token
 from hasys.cli.output_translation import echo, warn
 from hasys.cli.renamed_options import renamed_option
+from hasys.cli.router_setup import ACCEPT_LOSS_OPTION, check_new_node
 from hasys.config import NodeConfig
 from hasys.config.arbiter import DISK
 from hasys.guard.arbiter_storage import StorageSlot
@@ -39,7 +41,8 @@ from hasys.util import grpc_event_loop, systemd
     help="Directory for keys and data. Default: /etc/hasys/CLUSTER.",
 )
 @click.option("--no-ca", is_flag=True, help="Do not copy the key of the cluster's CA to this server.")
-def join(token: str | None, home: Path | None, no_ca: bool) -> None:
+@ACCEPT_LOSS_OPTION
+def join(token: str | None, home: Path | None, no_ca: bool, accept_loss: bool) -> None:
     """Join this machine to a cluster.
 
     'hasys init', 'hasys node invite' and 'hasys node add' print the command to run here. It fetches the keys and
@@ -57,7 +60,10 @@ def join(token: str | None, home: Path | None, no_ca: bool) -> None:
                 "only root can install the service of a node; run this command as root or with sudo",
             )
         )
-    config = JoinAttempt(parsed_token, home, warn, installation.local_witnesses, require_supported_machine).run()
+    check_config = partial(check_new_node, accepts_loss=accept_loss)
+    config = JoinAttempt(
+        parsed_token, home, warn, installation.local_witnesses, require_supported_machine, check_config
+    ).run()
     _report_router(config)
     if not no_ca and config.me.is_administration_server and find_local_ca(config) is None:
         _copy_ca_key(config, parsed_token.address)

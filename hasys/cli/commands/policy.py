@@ -18,7 +18,7 @@ from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.cli.router_setup import accept_router
+from hasys.cli.router_setup import ACCEPT_LOSS_OPTION, accept_router
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, Member, NodeConfig, router_address_error
 from hasys.config.arbiter import DISK
 from hasys.config.member_conversion import member_from_proto
@@ -85,6 +85,7 @@ def show(output: str) -> None:
 )
 @bucket_options
 @click.option("-y", "--yes", is_flag=True, help="Confirm the conditions of gateway, or the risk of alone-allowed.")
+@ACCEPT_LOSS_OPTION
 @_TIMEOUT_OPTION
 @context_option
 def set_(
@@ -96,6 +97,7 @@ def set_(
     arbiter_credentials: Path | None,
     arbiter_ca: Path | None,
     yes: bool,
+    accept_loss: bool,
     timeout: float,
 ) -> None:
     """Change the policy while the groups keep running.
@@ -119,12 +121,15 @@ def set_(
                     policy=required,
                 )
             )
-    present, membership = cluster_connection.run_with_client(_query_cluster)
+    status, membership = cluster_connection.run_with_client(_query_cluster)
+    present = status.cluster.policy
     members = [member_from_proto(view.name, view) for view in membership.members]
     pair = members if len(members) == 2 else []  # Otherwise the cluster refuses the change, or a member is leaving.
     mode = Mode(name)
     if name == GATEWAY and (router or present != GATEWAY):
-        mode = _choose_router(router or find_default_router(pair), pair, is_confirmed=yes)
+        mode = _choose_router(
+            router or find_default_router(pair), pair, status, is_confirmed=yes, accepts_loss=accept_loss
+        )
     elif name == ARBITER and (arbiter or present != ARBITER):
         mode = _choose_arbiter(storage, membership.cluster_id, pair)
     elif name == ALONE_ALLOWED and present != ALONE_ALLOWED and not yes:
@@ -132,21 +137,30 @@ def set_(
             "cli_policy.confirm_alone_allowed", "BOTH nodes will serve whenever the link between them fails. Continue"
         )
         click.confirm(translate(question, err=True), abort=True, err=True)
-    _change(mode_message(mode), timeout)
+    _change(mode_message(mode), timeout, accepts_loss=accept_loss)
 
 
-async def _query_cluster(client: Client) -> tuple[str, api.ListMembersResponse]:
+async def _query_cluster(client: Client) -> tuple[api.StatusResponse, api.ListMembersResponse]:
     membership = await client.members()
-    return (await client.status()).cluster.policy, membership
+    return await client.status(), membership
 
 
-def _choose_router(router: str, pair: Sequence[Member], *, is_confirmed: bool) -> Mode:
+def _choose_router(
+    router: str, pair: Sequence[Member], status: api.StatusResponse, *, is_confirmed: bool, accepts_loss: bool
+) -> Mode:
     if not router:
         raise click.UsageError(msg("cli_policy.router_required", "policy gateway requires --router ADDRESS"))
     if error := router_address_error(router, pair):
         raise click.UsageError(concat("--router: ", error))
     if pair:
-        accept_router(router, pair, is_confirmed=is_confirmed, is_interactive=sys.stdin.isatty())
+        accept_router(
+            router,
+            pair,
+            is_confirmed=is_confirmed,
+            is_interactive=sys.stdin.isatty(),
+            accepts_loss=accepts_loss or status.cluster.policy == GATEWAY,  # Another router adds no risk.
+            reported_platforms={node.name: node.virtual_platform for node in status.nodes},
+        )
     return Mode(GATEWAY, settings={"router": router})
 
 
@@ -190,9 +204,9 @@ def undo(timeout: float) -> None:
     _change(None, timeout)
 
 
-def _change(mode: pb.PolicyMode | None, timeout: float) -> None:
+def _change(mode: pb.PolicyMode | None, timeout: float, *, accepts_loss: bool = False) -> None:
     async def change(client: Client) -> None:
-        await client.set_policy(mode)
+        await client.set_policy(mode, accept_loss=accepts_loss)
         echo(describe_policy(await wait_for_policy_change(client, timeout, echo)))
 
     cluster_connection.run_with_client(change)

@@ -40,7 +40,7 @@ from hasys.cli.output.status_headline import list_headlines
 from hasys.cli.output.tables import SummaryLine, Table
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.two_node_assumptions import describe_assumption
+from hasys.model.two_node_assumptions import describe_assumption, describe_false_assumption
 from hasys.util.features import find_all
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -77,6 +77,8 @@ def render_status(status: api.StatusResponse, time_formatter: TimeFormatter = fo
         parts += [_translated_text(get_prose(status.cluster, "last_node"), style="bold yellow")]
     if assumption := describe_assumption(status.cluster.policy, status.cluster.arbiter):
         parts += [_translated_text(assumption, style="dim")]
+    if problem := format_false_assumption(status):
+        parts += [_translated_text(problem, style="bold yellow")]
     parts += [Text(), *headlines, Text()] if headlines else [Text()]
     parts += [make_table(("NODE", "ROLE", "STATE", "LEASE", "GUARD", "VERSION", "MESSAGE"), nodes)]
     parts += [Text()]
@@ -88,6 +90,10 @@ def render_status(status: api.StatusResponse, time_formatter: TimeFormatter = fo
     if any(seconds(group.failover_bound) >= _EXPLAINED_BOUND_SECONDS for group in status.groups):
         parts += [_translated_text(_BOUND_NOTE, style="dim")]
     return Stack(*parts)
+
+
+def format_false_assumption(status: api.StatusResponse) -> str:
+    return describe_false_assumption(status.cluster.policy, {node.name: node.virtual_platform for node in status.nodes})
 
 
 def render_headlines(status: api.StatusResponse, time_formatter: TimeFormatter) -> list[Text]:

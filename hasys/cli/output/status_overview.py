@@ -90,6 +90,7 @@ def _list_cluster_problems(status: api.StatusResponse, lost: Collection[str]) ->
     detection = detection_of(cluster)
     warnings = (
         get_prose(cluster, "policy_change"),
+        tables.format_false_assumption(status),
         get_prose(cluster, "last_node") if cluster.absent_voter not in lost else "",
         tables.format_detection(cluster)
         if detection and not detection.matches(seconds(cluster.detection_time))

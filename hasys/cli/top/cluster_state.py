@@ -23,7 +23,7 @@ from hasys.cli.output.printing import TimeFormatter, format_short_time
 from hasys.cli.output.status_headline import describe_situation, is_takeover_under_way
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.two_node_assumptions import describe_assumption
+from hasys.model.two_node_assumptions import describe_assumption, describe_false_assumption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -204,7 +204,8 @@ def event_key(event: pb.Event) -> str:
 
 def format_assumption(snapshot: ClusterSnapshot) -> str:
     """Return the line below the headline, which names the assumption of a two-node policy, or ""."""
-    return describe_assumption(snapshot.status.cluster.policy, snapshot.status.cluster.arbiter)
+    cluster, platforms = snapshot.status.cluster, {node.name: node.virtual_platform for node in snapshot.status.nodes}
+    return describe_false_assumption(cluster.policy, platforms) or describe_assumption(cluster.policy, cluster.arbiter)
 
 
 def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:

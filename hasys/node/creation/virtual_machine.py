@@ -1,35 +1,17 @@
-"""Recognize a virtual machine, and recommend a detection time that its snapshots do not exceed."""
+"""Recommend a detection time that the snapshots of a virtual machine do not exceed."""
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from hasys.config import SAFE
-from hasys.linux.procfs import read_value
+from hasys.linux.virtual_platform import find_hypervisor
 from hasys.model.coded_messages import msg
 from hasys.model.detection import Detection, detection_seconds
 from hasys.model.timing import PROFILES, format_seconds
 from hasys.node.creation.init_validation import ClusterPlan
 
-SYS = Path("/sys")
 MIN_DETECTION_SECONDS = 5.0
 """The shortest detection time that needs no advice."""
 RECOMMENDED = Detection(1.0, 10)
-_HYPERVISORS = {
-    "VMware": "VMware", "Virtual Machine": "Hyper-V", "Nutanix": "Nutanix AHV", "OpenStack": "OpenStack",
-    "oVirt": "oVirt", "RHEV": "oVirt", "KubeVirt": "KubeVirt", "KVM": "KVM", "QEMU": "KVM", "Xen": "Xen",
-    "VirtualBox": "VirtualBox", "Parallels": "Parallels", "BHYVE": "bhyve", "Amazon EC2": "Amazon EC2",
-    "Google Compute Engine": "Google Compute Engine",
-}  # fmt: skip
-"""The name of each hypervisor, by a part of the vendor or the product that its firmware reports."""
-
-
-def find_hypervisor() -> str:
-    """Return the name of the hypervisor that runs this machine, or "" if none is recognized."""
-    vendor, product = (read_value(SYS / "class/dmi/id" / name) for name in ("sys_vendor", "product_name"))
-    if ".metal" in product:  # An EC2 instance without a hypervisor.
-        return ""
-    return next((name for part, name in _HYPERVISORS.items() if part in vendor or part in product), "")
 
 
 def recommend_detection(plan: ClusterPlan) -> str:

@@ -50,12 +50,15 @@ class JoinAttempt:
         on_warning: ProgressCallback,
         find_witnesses: Callable[[], Sequence[NodeConfig]] = tuple,
         check_server: Callable[[], None] = lambda: None,
+        check_config: Callable[[NodeConfig], None] = lambda config: None,
     ) -> None:
         """``find_witnesses`` returns the witnesses on this machine with which a new one can share its ports."""
         self._find_witnesses = find_witnesses
         self._token, self._cluster_dir, self._on_warning = token, cluster_dir, on_warning
         self._check_server = check_server
         """Raises ``Refused`` if this machine cannot run groups."""
+        self._check_config = check_config
+        """Raises ``Refused`` if this machine must not use the received settings. The token then stays valid."""
         self._token_id = hashlib.sha256(f"hasys join {token.secret}".encode()).hexdigest()[:16]
         self._client_id = secrets.token_hex(16)
         self._member_dir: Path | None = None
@@ -221,6 +224,7 @@ class JoinAttempt:
                     member=introduction.member,
                 )
             )
+        self._check_config(config)
         _prepare_for_other_witnesses(introduction, config, self._find_witnesses())
         if "client/client.yaml" not in files:
             create_and_sync_file(

@@ -224,6 +224,7 @@ class StatusBuilder:
             name=name, role=effective_role(node.spec), addresses=node.spec.addresses, site=node.spec.site
         )
         set_prose(result, maintenance=get_prose(node.status, "maintenance"))
+        result.virtual_platform = node.status.virtual_platform
         if node.status.HasField("certificate_ends"):
             result.certificate_ends.CopyFrom(node.status.certificate_ends)
         info = view.nodes.get(name) if view is not None else None

@@ -8,11 +8,13 @@ from typing import cast
 
 import pytest
 
+from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.cluster_timing import complete_timing
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.protobuf_time_conversion import detection_to_proto, timing_of
 from hasys.api.schema.quorum_mode_restrictions import check_two_node_replication
+from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.api.server.policy_change_requests import PolicyChangePlanner
 from hasys.api.server.ttl_changes import add_ttl_change
 from hasys.config import Member, NodeConfig
@@ -25,6 +27,7 @@ from hasys.model.timing import PROFILES
 from hasys.store import cluster_policy
 from hasys.store.policy_record_conversion import policy_record_of
 from hasys.v1 import objects_pb2 as pb
+from hasys.v1.api_pb2 import ReportRequest
 from hasys.v1.store_pb2 import Mutation
 from tests.support.messages import has_message, pattern
 from tests.support.store.builders import CommandLog, group
@@ -301,3 +304,17 @@ def test_new_policy_gets_the_ttl_in_effect_whatever_the_request_says() -> None:
     log = log_with(PolicyRecord(replace(ARBITER, ttl=3)), ONLINE_SETTINGS)
     assert planner(log, N1, N2).set_policy(Mode("alone-allowed")).target == Mode("alone-allowed", ttl=3)
     assert planner(log, N1, N2).set_policy(SAFE_MODE).target == SAFE_MODE
+
+
+def test_gateway_needs_consent_once_a_node_has_reported_a_hypervisor() -> None:
+    log, gateway = log_with(PolicyRecord(SAFE_MODE)), Mode("gateway", settings={"router": "10.0.0.254"})
+    log.must_put(pb.Object(node=pb.Node(metadata=pb.Metadata(name="n2"))))
+    assert planner(log, N1, N2).set_policy(gateway).target == gateway
+    report = ReportRequest(node="n2", figures={"host": {"virtual_platform": "VMware"}})
+    assert log.apply(*plan_report_mutations(report, Caller(NODE, "n2"), log.machine)[1]).done
+    for later in (report, ReportRequest(node="n2")):
+        assert not plan_report_mutations(later, Caller(NODE, "n2"), log.machine)[1]
+    with pytest.raises(Refused, match=pattern("assumption.virtual_risk", names="n2: VMware")):
+        planner(log, N1, N2).set_policy(gateway)
+    assert planner(log, N1, N2).set_policy(gateway, accepts_loss=True).target == gateway
+    assert planner(log, N1, N2).set_policy(ARBITER).target == ARBITER

@@ -6,24 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.node.creation import virtual_machine
+from hasys.linux.virtual_platform import find_hypervisor
 from hasys.node.creation.init_validation import parse_member, plan_cluster
-from hasys.node.creation.virtual_machine import RECOMMENDED, find_hypervisor, recommend_detection
+from hasys.node.creation.virtual_machine import RECOMMENDED, recommend_detection
 from tests.support.messages import has_message
 
 PLAN = plan_cluster("demo", [parse_member(f"n{i}=192.0.2.{i}", "Voter") for i in (1, 2, 3)], "default")
-
-
-@pytest.fixture
-def set_firmware(tmp_path, monkeypatch):
-    def write(vendor, product):
-        directory = tmp_path / "class/dmi/id"
-        directory.mkdir(parents=True)
-        (directory / "sys_vendor").write_text(f"{vendor}\n")
-        (directory / "product_name").write_text(f"{product}\n")
-
-    monkeypatch.setattr(virtual_machine, "SYS", tmp_path)
-    return write
 
 
 @pytest.mark.parametrize(

@@ -28,6 +28,7 @@ import { usePermissions } from '../state/permissions'
 import { insertByTime, mergeEvents } from '../state/recentEvents'
 import { type Cluster, isAccessDenied, isUnreachable } from '../state/snapshot'
 import { clusterSettingsPath, groupPath, nodePath } from '../state/url'
+import { listVirtualNodes } from '../state/virtualNodes'
 import { useVisitor } from '../state/visitor'
 import classes from './Cluster.module.css'
 import { ClusterHealth } from './Clusters'
@@ -211,6 +212,7 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
   }).data
   const view = cluster.view
   const assumption = ASSUMPTIONS.get(view?.arbiter ?? '') ?? ASSUMPTIONS.get(view?.policy ?? '')
+  const virtualNodes = view?.policy === 'gateway' ? listVirtualNodes(cluster) : ''
   const commits = status?.cluster?.commits
   const versions = [
     ...new Set([...cluster.nodes.values()].map((node) => node.version).filter(Boolean)),
@@ -224,6 +226,7 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
           [t('cluster.voters'), view?.voters],
           [t('cluster.policy'), view?.policy && translateLabel(view.policy)],
           [t('cluster.assumption'), assumption && t(assumption)],
+          [t('policy.risk'), virtualNodes && t('policy.virtualRisk', { names: virtualNodes })],
           [t('cluster.profile'), view?.profile],
           [t('cluster.detectionTime'), view?.detectionTime && duration(view.detectionTime)],
           [

@@ -49,6 +49,9 @@ argument_specs:
       hasys_router:
         description: The IPv4 address of the router, with the policy C(gateway). The default is the default gateway.
         type: str
+      hasys_accept_loss:
+        description: Allow the policy C(gateway) on a virtual machine or in a cloud, where it can lose acknowledged writes.
+        type: bool
       hasys_arbiter:
         description: A disk, a directory on a mounted share, or C(s3://BUCKET?endpoint=URL), with the policy C(arbiter).
         type: path

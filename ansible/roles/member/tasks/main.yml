@@ -45,6 +45,7 @@
     arbiter: "{{ hasys_arbiter | default(omit) }}"
     arbiter_credentials: "{{ hasys_arbiter_credentials | default(omit) }}"
     arbiter_ca: "{{ hasys_arbiter_ca | default(omit) }}"
+    accept_loss: "{{ hasys_accept_loss | default(omit) }}"
   delegate_to: "{{ hasys_first }}"
   run_once: true
 
@@ -72,3 +73,4 @@
   hasys.cluster.join:
     cluster: "{{ hasys_cluster }}"
     token: "{{ hasys_invited.token | default(omit) }}"
+    accept_loss: "{{ hasys_accept_loss | default(omit) }}"

@@ -5,6 +5,7 @@ import { Panel } from '../../components/Panel'
 import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
 import { useTasks } from '../../state/tasks'
+import { listVirtualNodes } from '../../state/virtualNodes'
 import { useAdminServer } from './hooks'
 import PolicyChange from './PolicyChange'
 import { Failure, JobPage, ServerNote } from './parts'
@@ -52,6 +53,7 @@ function PolicyForm({ cluster, present }: { cluster: Cluster; present: string })
       setSettings({ ...settings, [name]: event.currentTarget.value.trim() }),
   })
   const isBucket = policy === 'arbiter' && settings.storage.startsWith('s3://')
+  const virtualNodes = policy === 'gateway' ? listVirtualNodes(cluster) : ''
   const options = Object.entries({
     '--router': policy === 'gateway' && settings.router,
     '--arbiter': policy === 'arbiter' && settings.storage,
@@ -65,11 +67,11 @@ function PolicyForm({ cluster, present }: { cluster: Cluster; present: string })
       tasks.run({
         node: server,
         title: t('policy.change'),
-        arguments: ['policy', 'set', policy, '--yes', ...options],
+        arguments: ['policy', 'set', policy, '--yes', ...(virtualNodes ? ['--accept-loss'] : []), ...options],
         files: isBucket ? { credentials: new TextEncoder().encode(credentials) } : undefined,
       }),
   })
-  const confirmation = CONFIRMATIONS[policy]
+  const confirmation = virtualNodes ? 'policy.confirmVirtual' : CONFIRMATIONS[policy]
   const isChanged = options.length > 0 || (policy !== present && policy !== 'arbiter')
   return (
     <Panel title={t('policy.question')}>
@@ -113,6 +115,7 @@ function PolicyForm({ cluster, present }: { cluster: Cluster; present: string })
             <PasswordInput {...bind('secretKey')} />
           </div>
         )}
+        <Failure text={virtualNodes && t('policy.virtualRisk', { names: virtualNodes })} />
         {confirmation && (
           <Checkbox
             label={t(confirmation)}
