@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from hasys.model.network_faults import bgp_interface
 from hasys.v1 import objects_pb2 as pb
@@ -36,3 +36,8 @@ def list_monitored_interfaces(resources: Iterable[object], node: str) -> set[str
     """Return the monitored interfaces of the virtual IPs among resources of any kind."""
     addresses = (resource.spec for resource in resources if isinstance(resource, pb.VirtualIP))
     return {interface for spec in addresses if (interface := monitored_interface_on(spec, node))}
+
+
+def is_network_lost(network: pb.GroupNetwork, lost: Sequence[bool]) -> bool:
+    """Return whether a group has lost its network on a node. ``lost`` has an entry for each of its interfaces."""
+    return network.lost != pb.GroupNetwork.Never and any(lost) and (all(lost) or network.lost != pb.GroupNetwork.All)

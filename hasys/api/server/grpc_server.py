@@ -45,6 +45,7 @@ from hasys.api.server.linearizable_reads import (
     respond_if_still_leader,
 )
 from hasys.api.server.local_observer import LocalObserver
+from hasys.api.server.lone_leader import require_connected_leader
 from hasys.api.server.node_diagnostics_service import NodesRouter, NodesService
 from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
@@ -149,7 +150,9 @@ class ApiServer:
         services = {
             "Resources": resources,
             "Adoptions": AdoptionsService(machine, writer, resources),
-            "Operations": OperationsService(machine, writer, self._commands),
+            "Operations": OperationsService(
+                machine, writer, self._commands, lambda: require_connected_leader(config, machine, engine)
+            ),
             "Status": self._status,
             "Differences": differences,
         }

@@ -14,6 +14,7 @@ from hasys.api.schema.kinds import wrap
 from hasys.api.schema.proofs import forget_node, proof_monitors
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.call_context import CallContext, CommandWriter
+from hasys.api.server.lone_leader import require_connected_leader
 from hasys.api.server.policy_change_requests import PolicyChangePlanner
 from hasys.api.server.resources_service import retry_write_on_errors
 from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTERS, RAFT_PORT, Member, NodeConfig
@@ -368,6 +369,7 @@ class MaintenanceService:
     async def confirm_site(self, request: api_pb2.ConfirmSiteRequest, call: CallContext) -> api_pb2.ConfirmSiteResponse:
         """Allow groups that could also run at another site to start. Raise ``Refused`` if another site is serving."""
         call.caller.require_admin(msg("permission.confirm_site", "confirm that no other site is serving"))
+        await require_connected_leader(self._config, self._machine, self._engine)
         return api_pb2.ConfirmSiteResponse(silent=self._engine.confirm_no_takeover())
 
     async def yield_site(self, request: api_pb2.YieldSiteRequest, call: CallContext) -> api_pb2.YieldSiteResponse:

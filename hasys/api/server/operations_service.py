@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import secrets
+from collections.abc import Awaitable, Callable
 
 from hasys.api.schema.errors import Denied, Fault, Invalid
 from hasys.api.schema.kinds import Ref, unwrap_resource
@@ -35,10 +36,18 @@ MAX_LISTED = 1_000
 class OperationsService:
     """The handlers of the Operations service. They run only on the leader."""
 
-    def __init__(self, machine: ClusterStateMachine, writer: CommandWriter, commands: CommandTracker) -> None:
+    def __init__(
+        self,
+        machine: ClusterStateMachine,
+        writer: CommandWriter,
+        commands: CommandTracker,
+        require_connection: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
         self._machine = machine
         self._writer = writer
         self._commands = commands
+        self._require_connection = require_connection
+        """Raises ``Refused`` if this server's own links are down."""
 
     async def create(self, request: api_pb2.CreateOperationRequest, call: CallContext) -> pb.Operation:
         """Store the operation as Pending for the controllers to execute. A repeated request ID returns the original."""
@@ -76,6 +85,8 @@ class OperationsService:
             )
         ref = Ref("Operation", "", name)
         validate_operation(ref, spec, self._machine)
+        if spec.type == pb.OperationSpec.FenceConfirm and self._require_connection is not None:
+            await self._require_connection()
         resolve_restart(ref, spec, self._machine)
         resolve_times(ref, spec)
         if spec.cancels:

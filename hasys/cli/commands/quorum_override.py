@@ -21,6 +21,7 @@ from hasys.config import NodeConfig
 from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, Unreached
+from hasys.node.recovery.isolation import require_connection
 from hasys.node.recovery.quorum_override import (
     OverrideRequest,
     guard_socket_path,
@@ -60,7 +61,9 @@ def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
             )
         )
     if request.active:
-        _warn_and_confirm(request, cause, asyncio.run(load_guard_config(socket_path)))
+        if (config := asyncio.run(load_guard_config(socket_path))) is not None:
+            require_connection(config)
+        _warn_and_confirm(request, cause, config)
     echo(asyncio.run(send_override_request(request, socket_path, warn)))
 
 

@@ -34,6 +34,7 @@ from hasys.node.certificates.pki import CertificateAuthority
 from hasys.node.creation.init_validation import check_members
 from hasys.node.join_server import remove_member_dir
 from hasys.node.membership.new_member import NewMember, create_member_dir
+from hasys.node.recovery.isolation import require_connection
 from hasys.observation.reader import serving_groups
 from hasys.store import backup_restore
 from hasys.store.cluster_and_node_object_updates import detection_time
@@ -94,6 +95,7 @@ def plan_replacement(config: NodeConfig, new: NewMember, on_progress: Callable[[
             )
         )
     lost = config.member(new.member.name)
+    require_connection(config)
     _wait_for_silence(config, lost, on_progress)
     machine, guard_status = _read_log_after_rewrite(config), _query_guard(config)
     if backup_restore.find_running_member([lost, new.member], config.name) or guard_status.get("peer_active"):

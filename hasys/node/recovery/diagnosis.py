@@ -77,6 +77,9 @@ def diagnose(situation: Situation, request: Request) -> Plan:
         split_brain.diagnose_sites(status, situation.rival_status, request, plan)
     else:
         _Diagnosis(situation, status, request, plan).run()
+    if situation.isolation and any(risk.kind is RiskKind.NODE_OFF for risk in plan.risks):
+        plan.steps, plan.expected = [], []
+        plan.obstacles.append(situation.isolation)
     plan.steps = [_add_data_times(step, situation) for step in dict.fromkeys(plan.steps)]
     plan.expected = [_add_data_times(step, situation) for step in plan.expected]
     return plan
@@ -484,6 +487,8 @@ class _Diagnosis:
             return msg(
                 "recover.no_leader", "all members respond, but they have no leader; run 'hasys doctor' on each of them"
             )
+        if situation.isolation:
+            return situation.isolation
         if situation.signs_of_life:
             return min(situation.signs_of_life.values())
         return "" if situation.takeover else _with_last_resort(situation.error)
@@ -491,8 +496,13 @@ class _Diagnosis:
     def _propose_takeover(self, down: Sequence[api.GroupView]) -> None:
         situation, plan, takeover = self._situation, self._plan, self._situation.takeover
         assert takeover is not None
-        off, names = nodes_off(situation.absent), {group.name for group in down} - takeover.obstacles.keys()
-        plan.obstacles += [concat(g.name, ": ", takeover.obstacles[g.name]) for g in down if g.name not in names]
+        is_site = takeover.action is Action.TAKE_OVER_SITE  # Another node of the site may have the link.
+        obstacles = {**({} if is_site else situation.lost_networks), **takeover.obstacles}
+        off, names = nodes_off(situation.absent), {group.name for group in down} - obstacles.keys()
+        plan.obstacles += [concat(g.name, ": ", obstacles[g.name]) for g in down if g.name not in names]
+        # The takeover cannot be undone, and nothing could start after it.
+        if not (names or is_site) and any(group.name in situation.lost_networks for group in down):
+            return
         plan.findings += takeover.notes
         if takeover.action is Action.OVERRIDE_QUORUM:
             for group in (group for group in down if group.name in names):
@@ -502,7 +512,6 @@ class _Diagnosis:
                     (plan.waits if is_starting else plan.obstacles).append(_describe(group))
             return
         # The step concerns every group. Only a lone node can leave an outdated one blocked.
-        is_site = takeover.action is Action.TAKE_OVER_SITE
         risks = [risk for risk in takeover.risks if is_site or risk.group in names or not risk.needs_accept_loss]
         if not self._propose(Step(takeover.action, node=situation.node, risks=tuple(dict.fromkeys((*off, *risks))))):
             plan.obstacles.append(_with_last_resort(msg("recover.still_no_majority", "there is still no majority")))

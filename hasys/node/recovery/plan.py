@@ -161,6 +161,10 @@ class Situation:
     host: str = ""
     node: str = ""
     """The member on this machine, if there is one and the user is root."""
+    isolation: str = ""
+    """Why that member could not hear the others even if they were running, or ""."""
+    lost_networks: Mapping[str, str] = field(default_factory=dict)
+    """For each group that cannot start on that member for lack of a link, the fault."""
     data_times: Mapping[str, int] = field(default_factory=dict)
     """For each group, the last time at which its data on that member was known to be current, in Unix seconds."""
     stopped_roles: Sequence[str] = ()

@@ -72,10 +72,12 @@ def load_recovering_member(path: Path | None) -> NodeConfig:
 
 def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: bool) -> TakeoverPlan:
     """Plan the takeover without changing anything. Raises :class:`Refused` when something prevents it."""
+    from hasys.node.recovery.isolation import require_connection
     from hasys.store.log.file_operations import LogDirectory
     from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, voting_sites_if_three_or_more
     from hasys.store.sites.generations import replay_log
 
+    require_connection(config)
     status = grpc_event_loop.run(check_takeover_allowed(context_path, config))
     with _refuse_on_os_error(config):
         # Replay the log here, because a restarted store applies nothing by itself.

@@ -18,7 +18,7 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_time_conversion import seconds
-from hasys.api.schema.virtual_ip_interfaces import interface_on
+from hasys.api.schema.virtual_ip_interfaces import interface_on, is_network_lost
 from hasys.linux.netlink import Link
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import concat, join_texts
@@ -227,12 +227,12 @@ class RoleFollower:
 
     def _has_lost_link(self, group: str) -> bool:
         deps, stored = self._deps, self._deps.cache.groups.get(group)
-        if stored is None or stored.spec.network.lost == pb.GroupNetwork.Never:
+        if stored is None:
             return False
         addresses = (each for each in deps.cache.resources(group).values() if isinstance(each, pb.VirtualIP))
         links = (deps.get_link(name) for address in addresses if (name := interface_on(address.spec, deps.node)))
         lost = [link is None or not (link.up and link.carrier) for link in links]
-        return any(lost) and (all(lost) or stored.spec.network.lost != pb.GroupNetwork.All)
+        return is_network_lost(stored.spec.network, lost)
 
     async def _wait_for_boot(self, group: str) -> None:
         """Wait until systemd has started the services that the scripts may want to reconfigure."""

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.cli.commands.recover import command
+from hasys.monitors.own_links import OwnLinks
 from hasys.node.standalone import mode
 from hasys.node.standalone.units import UnitSet
 from hasys.v1 import objects_pb2 as pb
@@ -66,3 +67,13 @@ def test_undo_names_the_groups_whose_data_may_not_prevail(hasys: Run, monkeypatc
     monkeypatch.setattr(mode.persistent_object_cache, "read_objects", lambda _: [omitted])
     output = hasys("recover", "--standalone", "--undo", "--dry-run").output
     assert has_message(output, "standalone.partial_groups", names="web")
+
+
+@pytest.mark.parametrize("flags", ["--yes --accept-loss", "--undo --yes --accept-loss"])
+def test_unplugged_server_changes_nothing(
+    hasys: Run, changes: Mock, monkeypatch: pytest.MonkeyPatch, flags: str
+) -> None:
+    monkeypatch.setattr(command, "find_running_member", lambda *_: "")
+    monkeypatch.setattr(OwnLinks, "explain_isolation", lambda *_: "unplugged")
+    result = hasys("recover", "--standalone", *flags.split())
+    assert (result.exit_code, "unplugged" in result.output, changes.called) == (1, True, False)

@@ -24,7 +24,7 @@ from hasys.model.coded_messages import CodedText
 from hasys.model.data_restore import describe_time
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
-from hasys.node.recovery import addresses, diagnosis
+from hasys.node.recovery import addresses, diagnosis, isolation
 from hasys.node.recovery.plan import (
     Action,
     DisconnectedVolume,
@@ -407,7 +407,7 @@ def test_replacement_that_node_yaml_lacks_is_a_member(monkeypatch: pytest.Monkey
     cached = [pb.Object(node={"metadata": {"name": name}}) for name in ("n1", "n3")]
     monkeypatch.setattr(observation.persistent_object_cache, "read_objects", lambda _: cached)
     config: Any = SimpleNamespace(name="n1", me=first, members=(first, replaced))
-    assert [member.name for member in observation.list_members(config)] == ["n1", "n3"]
+    assert [member.name for member in isolation.list_members(config)] == ["n1", "n3"]
 
 
 @pytest.mark.parametrize(("member", "probers"), [("", ["n2"]), ("w", ["n2"]), ("dr1", ["n2"]), ("n2", [])])
@@ -494,3 +494,25 @@ def test_side_is_not_chosen_silently_if_a_group_runs_only_on_the_other(
     warnings = "\n".join(risk.text for risk in plan.risks)
     assert has_message(warnings, "recover.runs_only_on_loser", group="web", names="n2", node="n1") == warns
     assert has_message("\n".join(plan.obstacles), "recover.side_cannot_serve", node="n2") == (outcome == "stuck")
+
+
+@pytest.mark.parametrize(
+    "situation",
+    [
+        *(alone(action) for action in (Action.CONTINUE_ALONE, Action.OVERRIDE_QUORUM, Action.TAKE_OVER_SITE)),
+        alone(stopped_roles=["agent"]),
+        cluster("Blocked", n1="Lost", why=MAY_HOLD),
+        cluster("Blocked", why=Reason(ReasonKind.TAKEOVER_POSSIBLE, ("dr1",))),
+    ],
+)
+def test_unplugged_server_takes_no_step_that_counts_on_others_being_off(situation: Situation) -> None:
+    assert diagnosis.diagnose(situation, ALL).steps
+    plan = diagnosis.diagnose(replace(situation, isolation="no carrier"), ALL)
+    assert (plan.steps, plan.expected, plan.obstacles) == ([], [], ["no carrier"])
+
+
+@pytest.mark.parametrize("action", [Action.CONTINUE_ALONE, Action.OVERRIDE_QUORUM])
+def test_no_takeover_begins_if_the_group_could_not_start_afterwards(action: Action) -> None:
+    plan = diagnosis.diagnose(alone(action, lost_networks={"web": "no carrier"}), ALL)
+    assert (plan.steps, plan.obstacles) == ([], ["web: no carrier"])
+    assert diagnosis.diagnose(alone(action, lost_networks={"other": "no carrier"}), ALL).steps

@@ -33,6 +33,7 @@ from hasys.node.config_discovery import find_own_member
 from hasys.node.installation.systemd_unit_installer import node_unit_name
 from hasys.node.recovery import addresses, survivor
 from hasys.node.recovery.diagnosis import diagnose
+from hasys.node.recovery.isolation import list_members, require_connection
 from hasys.node.recovery.plan import (
     Action,
     Plan,
@@ -352,12 +353,12 @@ def _invoke(arguments: Sequence[str], options: dict[str, str]) -> None:
 # ---------------------------------------------------------------- standalone mode
 def _find_responding_servers(config: NodeConfig) -> list[str]:
     """Return the other servers whose store accepts connections, which needs no valid certificate."""
-    servers = (m for m in observation.list_members(config) if m.runs_groups and m.has_store and m.name != config.name)
+    servers = (m for m in list_members(config) if m.runs_groups and m.has_store and m.name != config.name)
     return [member.name for member in servers if find_running_member([member], config.name)]
 
 
 def _keep_others_off(config: NodeConfig) -> list[Risk]:
-    names = [m.name for m in observation.list_members(config) if m.runs_groups and m.name != config.name]
+    names = [m.name for m in list_members(config) if m.runs_groups and m.name != config.name]
     text = msg(
         "standalone.keep_others_off",
         "Check that these servers are powered off: {names}. A failed ping is no proof. They MUST STAY OFF until "
@@ -368,6 +369,7 @@ def _keep_others_off(config: NodeConfig) -> list[Risk]:
 
 
 def _check_others_are_silent(config: NodeConfig, plan: mode.StandalonePlan) -> None:
+    require_connection(config)
     if names := ", ".join(_find_responding_servers(config)):
         raise Refused(
             msg(
@@ -440,11 +442,12 @@ def _leave_standalone(config: NodeConfig, consent: _Consent, timeout: float, *, 
         risks, request, implied = [Risk(RiskKind.DATA_LOSS, text=text)], Request(), []
         prevailing = []
     else:
+        require_connection(config)
         # hasys takes the newest data for a modified replica. What it lacks was given up when the mode began.
         prevailing = mode.list_complete_groups(config, record)
         kinds = (RiskKind.DATA_LOSS, RiskKind.INCONSISTENT)
         implied = [Risk(kind, group, config.name) for group in prevailing for kind in kinds]
-        implied += nodes_off(member.name for member in observation.list_members(config) if not member.runs_groups)
+        implied += nodes_off(member.name for member in list_members(config) if not member.runs_groups)
         text = msg(
             "standalone.this_node_wins",
             "The data and the hasys configuration on {node} replace those of the other servers. If one of them has "

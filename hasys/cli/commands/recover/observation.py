@@ -28,8 +28,10 @@ from hasys.model.errors import ConfigRefused, HasysError, Refused, Unavailable, 
 from hasys.model.farm_names import is_instance
 from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import Phase
+from hasys.monitors import own_links
 from hasys.node.installation.systemd_unit_installer import is_service_installed
 from hasys.node.recovery import addresses, database_override, site_takeover, survivor
+from hasys.node.recovery.isolation import list_members
 from hasys.node.recovery.plan import (
     SERVING_PHASES,
     Action,
@@ -71,9 +73,12 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
     situation = Situation(host=socket.gethostname())
     if config is not None:
         roles = member_roles(config) if systemd.is_running() and is_service_installed(config) else ()
+        links, cached = own_links.read_links(), persistent_object_cache.read_objects(config)
         situation = replace(
             situation,
             node=config.name,
+            isolation=links.explain_isolation(config.me, list_members(config), cached),
+            lost_networks=links.find_lost_networks(config.name, cached),
             data_times=read_data_times(config),
             stopped_roles=[role for role in roles if not RoleLock(config.run_dir, role).is_held()],
             restore_remedy=read_remedy(config),
@@ -101,14 +106,6 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
 def read_data_times(config: NodeConfig) -> Mapping[str, int]:
     """Return the last time at which each group's data on this node was known to be current."""
     return (service_record.read(config.data_dir) or service_record.ServiceRecord()).data_times
-
-
-def list_members(config: NodeConfig) -> list[Member]:
-    """Return the last known members. node.yaml does not follow their addition or replacement."""
-    nodes = (obj.node for obj in persistent_object_cache.read_objects(config) if obj.HasField("node"))
-    members = {node.metadata.name: member_from_proto(node.metadata.name, node.spec) for node in nodes}
-    known = {config.name: config.me, **members}.values() if members else config.members
-    return sorted(known, key=lambda member: member.name)
 
 
 def _list_stores(config: NodeConfig) -> list[Member]:
