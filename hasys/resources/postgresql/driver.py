@@ -8,6 +8,7 @@ of those.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -46,6 +47,8 @@ class ReplicaHandle(Protocol):
     async def acquire_record(self, epoch: int, on_wait: Callable[[str], None]) -> None: ...
 
     def peers(self) -> Sequence[Peer]: ...
+
+    def successors(self) -> Sequence[Peer]: ...
 
     async def get_replica(self) -> PostgresReplica: ...
 
@@ -198,6 +201,10 @@ class PostgreSQLDriver(Driver):
         async with Deadline(STOP_TIMEOUT_SECONDS, disk, self._report_stop_progress, self.report_overrun):
             await self._handle.stop(force=force)
         self._handle.on_change = lambda: None
+        if not force and (successors := self._handle.successors()):
+            with suppress(PermanentError):  # The instance cannot be opened, so it has not been running either.
+                replica = await self._handle.get_replica()
+                await replica.send_unlogged_tables(successors, self._report_stop_progress)
         self._paths.delete_record()
 
     def _report_stop_progress(self, message: str) -> None:

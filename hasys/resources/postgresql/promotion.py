@@ -37,6 +37,7 @@ from hasys.resources.postgresql.standby_required_limits import insufficient_limi
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
 from hasys.resources.postgresql.synchronous_standby_names import SyncStandbyNames
 from hasys.resources.postgresql.torn_wal_detection import is_torn
+from hasys.resources.postgresql.unlogged_table_transfer import install_unlogged_tables, remove_chunks
 from hasys.util.files import read_regular
 
 READER_GRACE_SECONDS = 0.2
@@ -86,6 +87,9 @@ class PrimaryRole:
             await self._replay_all_wal(hosts)
             if is_unproven and not record.acknowledgements:
                 await report_possible_loss(context, record.primary)
+            if await install_unlogged_tables(context):
+                await self._start_as_standby(hosts)
+                await self._replay_all_wal(hosts)
             await context.config_sharing.install_before_promotion(record.primary)
             await self._promote()
         errors: list[Exception] = []  # The first is raised directly, not in an exception group.
@@ -390,6 +394,7 @@ class PrimaryRole:
         if not uses_start_lock:
             await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await unlogged_table_preservation.restore_unlogged_after_promotion(context.server)
+        await context.cluster.threads.run(remove_chunks, context.cluster)
         timeline = await context.server.session.query_value(TIMELINE_QUERY)
         if timeline != new_timeline:
             raise TemporaryError(

@@ -6,6 +6,7 @@ does not fit.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -18,6 +19,7 @@ from hasys.resources.postgresql import data_copy_for_admin_inspection, data_dire
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.divergence import WalSpan
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util.files import sync_directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,25 @@ class QuarantineWriter:
             data_directories.ensure_private_dir(location / "files", self.cluster.user)
             for file in files:
                 copy_tree(file, location / "files" / file.name)
+
+    def move_relation_files(self, reason: str, files: Sequence[Path], instructions: str) -> None:
+        """Take files out of the data directory and its tablespaces. Only those on another file system need space."""
+        device = (self._parent if self._parent.exists() else self._parent.parent).stat().st_dev
+        size = sum(disk_usage(file) for file in files if file.stat().st_dev != device)
+        with self._new_entry(self.cluster.data, reason, size) as location:
+            for file in files:
+                target = location / "files" / file.relative_to(self.cluster.data)
+                for directory in reversed(target.relative_to(location).parents[:-1]):
+                    data_directories.ensure_private_dir(location / directory, self.cluster.user)
+                try:
+                    os.link(file, target, follow_symlinks=False)
+                except OSError:  # Even one file system can be mounted twice.
+                    copy_tree(file, target)
+            for parent, _, _ in os.walk(location):
+                sync_directory(Path(parent))
+            write_file(location / "README", instructions, self.cluster.user, 0o644)
+        for file in files:  # pg_rewind would write into the linked files.
+            file.unlink()
 
     def save_texts(self, path: Path, reason: str, texts: Mapping[str, str]) -> None:
         """Save the content of configuration files, under their names relative to the directory ``path``."""

@@ -22,6 +22,7 @@ from hasys.resources.postgresql import (
     debian_units,
     rewind_and_clone,
     unlogged_table_preservation,
+    unlogged_table_transfer,
 )
 from hasys.resources.postgresql.backup.own_command import withhold_own_command
 from hasys.resources.postgresql.backup.primary import manage_backups
@@ -177,6 +178,7 @@ class PostgresReplica:
             partial(support_backups, self._context, store),
             partial(report_replication_metrics, self._context),
             partial(monitor_configuration, self._context, get_primary),
+            partial(unlogged_table_transfer.remove_outdated_files, self._context),
             partial(self.restorer.discard_unused_data, store),
             partial(self.drill_restorer.remove_leftovers),
         ]
@@ -313,6 +315,10 @@ class PostgresReplica:
                 await server.cluster.threads.run(control_data.replace_start_lock, server.cluster)
         self._context.write_probe.reset()
         self._context.set_state(ReplicaState.STOPPED)
+
+    async def send_unlogged_tables(self, peers: Sequence[Peer], on_progress: Callable[[str], None]) -> None:
+        """Let the replicas on ``peers`` continue with the unlogged tables of this primary. Call :meth:`stop` first."""
+        await unlogged_table_transfer.send(self._context, peers, on_progress)
 
     async def unmanage(self, *, was_primary: bool) -> None:
         """Return the stopped cluster to the distribution's control. Call :meth:`stop` first.

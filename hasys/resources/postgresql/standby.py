@@ -23,6 +23,7 @@ from hasys.resources.postgresql import (
     remote_primary_queries,
     rewind_and_clone,
     unlogged_table_preservation,
+    unlogged_table_transfer,
 )
 from hasys.resources.postgresql.backup.standby import primary_report
 from hasys.resources.postgresql.config_maintenance import (
@@ -316,6 +317,7 @@ class StandbyRole:
         )
         if marker.note is ReplicaMarkerKind.PRIMARY:
             await report_wal_end(context, peer, primary, marker.line, verdict)
+            await unlogged_table_transfer.quarantine_unless_received(context, peer)
         return verdict
 
     def _shares_history_with_primary(

@@ -11,6 +11,7 @@ crash.
 from __future__ import annotations
 
 import logging
+import re
 import sys
 from collections.abc import Iterable
 from pathlib import Path
@@ -31,6 +32,10 @@ REINDEX_TIMEOUT_SECONDS = 3600.0
 _SUFFIX = ".hasys"
 _GIST_PAGE_ID = (0xFF81).to_bytes(2, sys.byteorder)
 """The last two bytes of every page of a GiST index."""
+_SEQUENCE_MAGIC = (0x1717).to_bytes(4, sys.byteorder)
+"""What the last eight bytes of a sequence's page begin with."""
+_PAGE_HEADER_BYTES = 24
+_DATA_FILE = re.compile(r"(\d+)(_fsm|_vm)?(\.\d+)?")
 _REINDEX_SQL = """
 do $$ declare name regclass; begin
   for name in select c.oid from pg_class c join pg_am a on a.oid = c.relam
@@ -54,11 +59,20 @@ def hide_init_forks(cluster: PostgresCluster) -> None:
     if control is None or not control.was_primary:  # Forks that an interrupted start has hidden are still intact.
         return
     restore_init_forks(cluster)
-    if control.is_clean_shutdown and (forks := _glob_relation_files(cluster, "*_init")):
-        write_record(_marker_path(cluster), None, cluster.user)
-        for fork in forks:
-            fork.rename(fork.with_suffix(_SUFFIX))
-        _sync_directories(forks)
+    if control.is_clean_shutdown:
+        hide_complete_relations(cluster)
+
+
+def hide_complete_relations(cluster: PostgresCluster) -> bool:
+    """Hide all init forks and return True, unless there are none or some relation's data has been taken away."""
+    forks = list_init_forks(cluster)
+    if not forks or not all(path_exists(_main_fork_of(fork)) for fork in forks):
+        return False
+    write_record(_marker_path(cluster), None, cluster.user)
+    for fork in forks:
+        fork.rename(fork.with_suffix(_SUFFIX))
+    _sync_directories(forks)
+    return True
 
 
 def restore_init_forks(cluster: PostgresCluster) -> list[Path]:
@@ -67,7 +81,7 @@ def restore_init_forks(cluster: PostgresCluster) -> list[Path]:
         return []
     hidden, forks = _glob_relation_files(cluster, f"*_init{_SUFFIX}"), []
     for file in hidden:
-        if path_exists(file.with_name(file.stem.removesuffix("_init"))):
+        if path_exists(_main_fork_of(file)):
             forks.append(file.rename(file.with_suffix("")))
         else:  # A client dropped the relation right after the promotion.
             file.unlink()
@@ -117,7 +131,41 @@ def has_hidden_forks(cluster: PostgresCluster) -> bool:
 
 def has_unlogged_relations(cluster: PostgresCluster) -> bool:
     """Return whether the cluster has any unlogged relation."""
-    return bool(_glob_relation_files(cluster, "*_init"))
+    return bool(list_init_forks(cluster))
+
+
+def has_unlogged_contents(cluster: PostgresCluster) -> bool:
+    """Return whether an unlogged table of a stopped server has any page, or an unlogged sequence has been used."""
+    for fork in list_init_forks(cluster):
+        if not path_exists(main := _main_fork_of(fork)):
+            continue
+        initial = fork.read_bytes()  # That of a table is empty. An index has nothing that its table lacks.
+        if not initial and main.stat().st_size:
+            return True
+        if initial[-8:-4] == _SEQUENCE_MAGIC and main.read_bytes()[_PAGE_HEADER_BYTES:] != initial[_PAGE_HEADER_BYTES:]:
+            return True
+    return False
+
+
+def list_init_forks(cluster: PostgresCluster) -> list[Path]:
+    """Return the init forks of all databases and tablespaces, except hidden ones."""
+    return _glob_relation_files(cluster, "*_init")
+
+
+def list_unlogged_files(cluster: PostgresCluster) -> list[Path]:
+    """Return the files that PostgreSQL deletes when it empties the unlogged relations."""
+    forks = set(list_init_forks(cluster))
+    files = (file for directory in {fork.parent for fork in forks} for file in directory.iterdir())
+    return sorted(file for file in files if init_fork_of(file) in forks)
+
+
+def init_fork_of(file: Path) -> Path | None:
+    """Return the init fork that a relation's data file would have if it were unlogged, or None for any other file."""
+    return file.with_name(f"{found[1]}_init") if (found := _DATA_FILE.fullmatch(file.name)) else None
+
+
+def _main_fork_of(fork: Path) -> Path:
+    return fork.with_name(fork.stem.removesuffix("_init"))
 
 
 def _glob_relation_files(cluster: PostgresCluster, pattern: str) -> list[Path]:

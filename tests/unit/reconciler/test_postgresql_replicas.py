@@ -1,6 +1,6 @@
 """Tests that a database replica is a standby or the primary as its group moves, and ends with its resource."""
 
-from unittest.mock import create_autospec
+from unittest.mock import AsyncMock, create_autospec
 
 import anyio
 import pytest
@@ -17,7 +17,7 @@ from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.reconciler.fakes import app, deleting, group, running_agent
+from tests.support.reconciler.fakes import FakeReplica, app, deleting, group, running_agent
 
 pytestmark = [pytest.mark.anyio, proves("J4")]
 
@@ -298,3 +298,29 @@ async def test_primary_stays_running_when_its_spec_changes_in_place(tmp_path):
         await anyio.sleep(1)
         assert set(agent.store.reported_states("db")[before:]) == {"Running"}
         assert "stop db" not in agent.take_log()
+
+
+@pytest.mark.parametrize(
+    ("assigned", "destination", "primary", "receivers"),
+    [("n3", "", "n1", ["n3"]), ("", "n3", "n1", ["n3"]), ("", "", "n1", ["n2"]), ("n3", "", "n2", [])],
+)
+async def test_stopped_primary_sends_its_unlogged_tables_to_its_successor(
+    tmp_path, monkeypatch, assigned, destination, primary, receivers
+):
+    def on_three_nodes(holder, epoch, **assignment):
+        result = assigned_group(holder, epoch, primary, **assignment)
+        result.spec.nodes.add(name="n3")
+        result.status.copies["db"].partner = "n2" if primary == "n1" else "n1"
+        result.status.destination = destination
+        return result
+
+    monkeypatch.setattr(FakeReplica, "send_unlogged_tables", send := AsyncMock())
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), node("n3"), on_three_nodes("n1", 1), database())
+        agent.permit("web", 1)
+        await anyio.sleep(1)
+        send.assert_not_called()
+        agent.put(on_three_nodes(assigned, 2, previous_node="n1", previous_epoch=1))
+        await anyio.sleep(1)
+        assert "stop db" in agent.take_log()
+        assert [peer.name for call in send.call_args_list for peer in call.args[0]] == receivers

@@ -76,7 +76,7 @@ def prepare(
         echo(
             msg(
                 "cli_new.unlogged_tables",
-                "  PostgreSQL does not replicate unlogged tables, so they are empty after a switchover or failover",
+                "  PostgreSQL does not replicate unlogged tables, so they are empty after a failover",
             )
         )
     if not will_apply:

@@ -261,6 +261,18 @@ class ManagedReplica(ReplicaRecordClient):
         """Return the other nodes of the group."""
         return [peer for name in self.other_nodes() if (peer := self._get_peer(name)) is not None]
 
+    def successors(self) -> Sequence[Peer]:
+        """Return the nodes on which the database may run next, if this one was its last primary."""
+        group = self._context.cache.groups.get(self.ref.group)
+        if group is None or self.record.primary != self._context.node or not self._is_desired_on_other_nodes():
+            return ()
+        peers = [peer for peer in self.peers() if not peer.is_lost]
+        return (
+            [peer for peer in peers if peer.name == group.status.assignment.node]
+            or [peer for peer in peers if peer.is_destination]
+            or [peer for peer in peers if peer.name in self.record.standby_set.names]
+        )
+
     def _primary_to_follow(self) -> Peer | None:
         """Return the peer to follow, or None if there has been no primary yet or this node was the last one."""
         peer = self._get_peer(self.record.primary)

@@ -59,6 +59,7 @@ async def test_commits_are_allowed_only_after_the_record_names_the_new_primary(
         monkeypatch.setattr(promotion, name, lambda *_: anyio.sleep_forever())
     for name in ("takeover", "unlogged_table_preservation"):
         monkeypatch.setattr(promotion, name, AsyncMock())
+    monkeypatch.setattr(promotion, "install_unlogged_tables", AsyncMock(return_value=False))
     monkeypatch.setattr(promotion, "update_record_with_retry", update_record)
     monkeypatch.setattr(promotion, "SyncStandbyNames", lambda *_: sync_names)
     role = promotion.PrimaryRole(context, Mock(record=ReplicaRecord()), AsyncMock())
