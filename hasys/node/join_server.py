@@ -33,6 +33,7 @@ from hasys.api.join.protocol import (
 )
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.linux import syscalls
+from hasys.linux.virtual_platform import find_virtual_platform
 from hasys.model.coded_messages import encode_codes
 from hasys.model.errors import HasysError
 from hasys.node.membership import invitations
@@ -188,7 +189,7 @@ class JoinServer:
         ports = [config.me.api_port, config.me.raft_port]
         return {
             "cluster": config.cluster, "member": member, "addresses": config.me.addresses, "ports": ports,
-            "time": time.time(), "runsGroups": config.me.runs_groups,
+            "time": time.time(), "runsGroups": config.me.runs_groups, "fromVirtual": bool(find_virtual_platform()),
         }  # fmt: skip
 
     async def _transfer_files(

@@ -48,6 +48,8 @@ class JoinOffer:
     """Whether the files are for a web manager named ``member``, which may run on any machine."""
     runs_groups: bool = False
     """Whether the member is known to run groups. Older servers do not report it."""
+    from_virtual: bool = False
+    """Whether the inviting machine is known to be a virtual machine or a cloud instance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,7 +238,7 @@ def _parse_offer(response: dict[str, Any]) -> JoinOffer:
         return JoinOffer(
             str(response["cluster"]), str(response["member"]), tuple(map(str, response["addresses"])),
             tuple(map(int, response["ports"])), float(response["time"]), response.get("manager") is True,
-            response.get("runsGroups") is True,
+            response.get("runsGroups") is True, response.get("fromVirtual") is True,
         )  # fmt: skip
     except (KeyError, TypeError, ValueError):
         raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys")) from None

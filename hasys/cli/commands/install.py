@@ -28,6 +28,7 @@ from hasys.node.installation.systemd_unit_installer import (
     render_units,
 )
 from hasys.node.membership import leave
+from hasys.node.membership.join import JoinMarker
 from hasys.node.shared_witness import installation, service
 
 
@@ -88,7 +89,9 @@ def install(
             _print_units({service.UNIT: service.render_unit()}, unit_dir)
         return
     if write or start:
-        check_new_node(load(path), accepts_loss=accept_loss)
+        config = load(path)
+        if JoinMarker.read(config.path.parent) is None:  # Otherwise 'hasys join' has made this check.
+            check_new_node(config, accepts_loss=accept_loss)
         install_service(
             path,
             start=start,

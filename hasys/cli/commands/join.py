@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-from functools import partial
 from pathlib import Path
 
 import click
 
+from hasys.api.join.client import JoinOffer
 from hasys.api.join.token import parse_token
 from hasys.cli.output_translation import echo, warn
 from hasys.cli.renamed_options import renamed_option
@@ -60,7 +60,11 @@ def join(token: str | None, home: Path | None, no_ca: bool, accept_loss: bool) -
                 "only root can install the service of a node; run this command as root or with sudo",
             )
         )
-    check_config = partial(check_new_node, accepts_loss=accept_loss)
+
+    def check_config(offer: JoinOffer, config: NodeConfig) -> None:
+        # A cluster that already has a virtual node runs the risk anyway, and must be able to get its second one.
+        check_new_node(config, accepts_loss=accept_loss or offer.from_virtual)
+
     config = JoinAttempt(
         parsed_token, home, warn, installation.local_witnesses, require_supported_machine, check_config
     ).run()

@@ -50,7 +50,7 @@ class JoinAttempt:
         on_warning: ProgressCallback,
         find_witnesses: Callable[[], Sequence[NodeConfig]] = tuple,
         check_server: Callable[[], None] = lambda: None,
-        check_config: Callable[[NodeConfig], None] = lambda config: None,
+        check_config: Callable[[JoinOffer, NodeConfig], None] = lambda offer, config: None,
     ) -> None:
         """``find_witnesses`` returns the witnesses on this machine with which a new one can share its ports."""
         self._find_witnesses = find_witnesses
@@ -224,7 +224,7 @@ class JoinAttempt:
                     member=introduction.member,
                 )
             )
-        self._check_config(config)
+        self._check_config(introduction, config)
         _prepare_for_other_witnesses(introduction, config, self._find_witnesses())
         if "client/client.yaml" not in files:
             create_and_sync_file(

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from hasys.api.join import client
 from hasys.cli import init_prompts, router_setup
 from hasys.cli.commands import install
 from hasys.cli.output.cluster_status_tables import render_status
@@ -110,21 +111,25 @@ def test_first_installation_is_refused_but_a_later_one_is_not(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("consent", ["option", "virtual inviter"])
 def test_refused_join_keeps_its_token_and_a_witness_is_welcome(
-    hasys: Run, joinable: JoinableCluster, set_firmware, monkeypatch, tmp_path: Path
+    hasys: Run, joinable: JoinableCluster, set_firmware, monkeypatch, tmp_path: Path, consent: str
 ) -> None:
     def load_with_gateway(path: Path):  # The policy allows no loopback addresses.
         config = load(path)
         return replace(config, policy="gateway", members=config.members[: 2 if config.name == "n2" else 3])
 
     monkeypatch.setattr(join, "load", load_with_gateway)
+    parse, inviter = client._parse_offer, {"fromVirtual": False}  # The join server would read the host's firmware.
+    monkeypatch.setattr(client, "_parse_offer", lambda response: parse(response | inviter))
     set_firmware(*VMWARE)
     node, witness = joinable.invite("n2", "w")
     command = ("join", node, "--no-ca", "--base-dir", tmp_path / "second")
     assert has_message(hasys(*command).output, RISK, names="n2: VMware")
     assert not (tmp_path / "second").exists()
-    assert hasys(*command, "--accept-loss").exit_code == 0
     assert hasys("join", witness, "--base-dir", tmp_path / "third").exit_code == 0
+    inviter["fromVirtual"] = consent == "virtual inviter"
+    assert hasys(*command, *["--accept-loss"] * (consent == "option")).exit_code == 0
 
 
 def test_doctor_tells_an_existing_cluster(config_file: Path, set_firmware) -> None:
