@@ -498,8 +498,9 @@ _REASONS = (
     ),
     EventReason(
         "StopFailed", W, "{resource} did not stop gracefully on {node}: {cause}",
-        meaning="The remaining processes of the resource were killed.",
-        advice="Increase the resource's stop timeout, or configure a stop command that terminates it.",
+        meaning="The remaining processes of the resource were killed, or PostgreSQL's unlogged tables were not copied.",
+        advice="Increase the resource's stop timeout, or configure a stop command that terminates it. For unlogged "
+        "tables, see `hasys help --manual postgresql`.",
     ),
     EventReason(
         "StopBlocked", C, "{resource} cannot be stopped on {node}: {cause}",

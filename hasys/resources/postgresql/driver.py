@@ -204,7 +204,8 @@ class PostgreSQLDriver(Driver):
         if not force and (successors := self._handle.successors()):
             with suppress(PermanentError):  # The instance cannot be opened, so it has not been running either.
                 replica = await self._handle.get_replica()
-                await replica.send_unlogged_tables(successors, self._report_stop_progress)
+                for failure in await replica.send_unlogged_tables(successors, self._report_stop_progress):
+                    self.context.record_event("StopFailed", failure)
         self._paths.delete_record()
 
     def _report_stop_progress(self, message: str) -> None:

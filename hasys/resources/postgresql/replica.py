@@ -316,9 +316,9 @@ class PostgresReplica:
         self._context.write_probe.reset()
         self._context.set_state(ReplicaState.STOPPED)
 
-    async def send_unlogged_tables(self, peers: Sequence[Peer], on_progress: Callable[[str], None]) -> None:
-        """Let the replicas on ``peers`` continue with the unlogged tables of this primary. Call :meth:`stop` first."""
-        await unlogged_table_transfer.send(self._context, peers, on_progress)
+    async def send_unlogged_tables(self, peers: Sequence[Peer], on_progress: Callable[[str], None]) -> list[str]:
+        """Give the unlogged tables of this stopped primary to the replicas on ``peers``, and return the failures."""
+        return await unlogged_table_transfer.send(self._context, peers, on_progress)
 
     async def unmanage(self, *, was_primary: bool) -> None:
         """Return the stopped cluster to the distribution's control. Call :meth:`stop` first.

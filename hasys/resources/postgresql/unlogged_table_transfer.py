@@ -27,7 +27,7 @@ from typing import NamedTuple, NoReturn
 import anyio
 
 from hasys.model.coded_messages import msg
-from hasys.resources.postgresql import control_data, remote_primary_queries
+from hasys.resources.postgresql import control_data, data_directories, remote_primary_queries
 from hasys.resources.postgresql import unlogged_table_preservation as preservation
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
@@ -77,16 +77,26 @@ class _Shutdown(NamedTuple):
 
 
 # ---------------------------------------------------------------- the former primary
-async def send(context: ReplicaContext, peers: Sequence[Peer], on_progress: Callable[[str], None]) -> None:
-    """Send the unlogged relations of a stopped primary to the standbys on ``peers``. A failure is only logged."""
-    cluster = context.cluster
+async def send(context: ReplicaContext, peers: Sequence[Peer], on_progress: Callable[[str], None]) -> list[str]:
+    """Send the unlogged relations of a stopped primary to the standbys on ``peers``, and describe each failure."""
+    cluster, failures = context.cluster, []
     for peer in peers:
         try:
             if (found := await cluster.threads.run(_find_contents, cluster)) is None:
-                return
+                break
             await _send_files(context, peer, *found, on_progress)
         except (OSError, commands.CommandError) as error:
-            log.warning("%s: cannot copy the unlogged tables to %s: %s", cluster.name, peer.name, error)
+            failures.append(
+                msg(
+                    "postgresql.unlogged_copy_failed",
+                    "cannot copy the unlogged tables to {node} ({error}); if the database starts there, they are "
+                    "empty, and {source} quarantines their files",
+                    node=peer.name,
+                    error=error,
+                    source=context.node,
+                )
+            )
+    return failures
 
 
 def _find_contents(cluster: PostgresCluster) -> tuple[control_data.ControlData, list[Path]] | None:
@@ -183,12 +193,12 @@ async def quarantine_unless_received(context: ReplicaContext, primary: Peer) -> 
 async def install_unlogged_tables(context: ReplicaContext) -> bool:
     """Give a standby that has replayed all its WAL the files that it was sent. Return whether it had to be stopped."""
     cluster = context.cluster
-    staged = await cluster.threads.run(_list_staged, cluster)
-    if not (complete := [shutdown for shutdown, part in staged.values() if part == _END]):
+    if not (staged := await cluster.threads.run(_list_staged, cluster)):
         return False
-    shutdown = max(complete)
+    shutdown = max((shutdown for shutdown, part in staged.values() if part == _END), default=None)
     replayed = await context.server.session.query_value("select (pg_last_wal_replay_lsn() - '0/0')::bigint")
-    if not 0 < replayed - shutdown.checkpoint <= _MAX_CHECKPOINT_BYTES:
+    if shutdown is None or not 0 < replayed - shutdown.checkpoint <= _MAX_CHECKPOINT_BYTES:
+        await cluster.threads.run(remove_chunks, cluster)  # They may have filled the disk.
         return False
     # A running server may still have to sync an init fork, and panics if that has been renamed.
     await context.server.stop(STOP_TIMEOUT_SECONDS)
@@ -259,6 +269,8 @@ def _unpack(cluster: PostgresCluster, shutdown: _Shutdown, number: int, init_for
 def _finish_installation(cluster: PostgresCluster, shutdown: _Shutdown) -> None:
     for directory in {fork.parent for fork in preservation.list_init_forks(cluster)}:
         sync_directory(directory)
+    if full_directory := data_directories.find_full_directory(cluster):
+        raise ValueError(f"they would leave no space for a promotion in {full_directory}")
     if not preservation.hide_complete_relations(cluster):
         raise ValueError("a relation has no file")
     write_file(cluster.data / shutdown.file_name(_RECEIPT), "", cluster.user)

@@ -372,8 +372,9 @@ class FakeReplica:
         self.is_disk_hung = False
         self.checkpoint_time = 0.0
 
-    async def send_unlogged_tables(self, peers: Sequence[Peer], on_progress: Callable[[str], None]) -> None:
+    async def send_unlogged_tables(self, peers: Sequence[Peer], on_progress: Callable[[str], None]) -> list[str]:
         await checkpoint()
+        return []
 
     async def follow_version_change(self, change: object) -> None:
         await anyio.lowlevel.checkpoint()

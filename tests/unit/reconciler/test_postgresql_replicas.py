@@ -314,7 +314,7 @@ async def test_stopped_primary_sends_its_unlogged_tables_to_its_successor(
         result.status.destination = destination
         return result
 
-    monkeypatch.setattr(FakeReplica, "send_unlogged_tables", send := AsyncMock())
+    monkeypatch.setattr(FakeReplica, "send_unlogged_tables", send := AsyncMock(return_value=["no space"]))
     async with running_agent(tmp_path) as agent:
         agent.put(node("n2"), node("n3"), on_three_nodes("n1", 1), database())
         agent.permit("web", 1)
@@ -324,3 +324,4 @@ async def test_stopped_primary_sends_its_unlogged_tables_to_its_successor(
         await anyio.sleep(1)
         assert "stop db" in agent.take_log()
         assert [peer.name for call in send.call_args_list for peer in call.args[0]] == receivers
+        assert ("StopFailed" in agent.store.events()) == bool(receivers)

@@ -8,6 +8,7 @@ import pytest
 
 from hasys.resources.postgresql import unlogged_table_transfer
 from tests.integration.postgresql.kernel.environment import Environment, Node, create_environment
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 CREATE = """
@@ -22,7 +23,7 @@ DIGEST = "select count(*) || coalesce(md5(string_agg(n || note, '' order by n)),
 async def stop_and_send(env: Environment) -> tuple[Node, Node]:
     old, new = env.primary, env.sync_standby
     await old.stop()
-    await old.replica.send_unlogged_tables(old.peers(), lambda message: None)
+    assert not await old.replica.send_unlogged_tables(old.peers(), lambda message: None)
     return old, new
 
 
@@ -62,7 +63,7 @@ async def test_tables_of_every_database_move_there_and_back(monkeypatch: pytest.
 
 
 @pytest.mark.deep
-@pytest.mark.parametrize("fault", ["not sent", "damaged", "outdated"])
+@pytest.mark.parametrize("fault", ["full disk", "damaged", "outdated"])
 async def test_tables_that_do_not_arrive_are_quarantined(fault: str) -> None:
     async with create_environment(2) as env:
         await env.settle()
@@ -71,8 +72,11 @@ async def test_tables_that_do_not_arrive_are_quarantined(fault: str) -> None:
         size = await env.primary.query_value("select pg_relation_size('carts')")
         old, new = await stop_and_send(env)
         [chunk] = new.data.glob("global/pgsql_tmp*.0")
-        if fault == "not sent":
+        if fault == "full disk":
             unlogged_table_transfer.remove_chunks(new.cluster)
+            chunk.symlink_to("/dev/full")
+            [failure] = await old.replica.send_unlogged_tables(old.peers(), lambda message: None)
+            assert has_message(failure, "postgresql.unlogged_copy_failed", node=new.name)
         elif fault == "damaged":
             shutil.copyfile(new.data / "PG_VERSION", chunk)
         else:
