@@ -160,6 +160,26 @@ PAST_FAULTS = {
             "sim/test_directories_scan_moves.py::test_no_move_hides_an_object",
         ),
     ),
+    "unplugged-server-takes-over": Fault(
+        "0.7.0",
+        "A recovery on an unplugged server made its old data replace the writes of the server that had taken over.",
+        Bug(
+            "monitors/own_links.py",
+            "if not others or not all(faults):",
+            "if True:",
+            "unit/monitors/test_own_links.py",
+        ),
+    ),
+    "switchover-empties-unlogged-tables": Fault(
+        "0.7.0",
+        "A planned move emptied the unlogged tables of PostgreSQL.",
+        Bug(
+            "resources/postgresql/driver.py",
+            "if not force and (successors := self._handle.successors()):",
+            "if False:",
+            "unit/reconciler/test_postgresql_replicas.py",
+        ),
+    ),
     "recreated-file-unlogged": Fault(
         "0.4.0",
         "An interrupted resync left zeros in a large file that had moved out of a removed directory.",

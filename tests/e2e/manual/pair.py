@@ -1,4 +1,4 @@
-"""The README's cluster on Debian servers: two nodes under the policy ``gateway``."""
+"""Two Debian servers under the policy ``gateway``."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ def add_router(servers: Servers) -> Router:
 def create_pair(
     servers: Servers, software: Sequence[str], native_directories: Sequence[str], *, profile: str = "default"
 ) -> Router:
-    """Boot n1 and n2, and create the cluster with the README's commands."""
+    """Boot n1 and n2, and create the cluster with the installation guide's commands."""
     servers.boot(*NODES, software=software, native_directories=native_directories)
     router = add_router(servers)
-    readme = Reader(servers, "../README.md")
-    readme.values["hasys init"] = f"hasys init --profile {profile}"
-    readme.run_only("hasys init", answers="y\ny")
-    readme.run_only("hasys join")
+    guide = Reader(servers, "guides/install.md", ["Create the cluster"])
+    guide.values["hasys init"] = f"hasys init --profile {profile}"
+    guide.run_only("hasys init", answers="y\ny")
+    guide.run_only("hasys join")
     return router
 
 

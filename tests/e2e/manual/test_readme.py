@@ -19,13 +19,13 @@ OPEN_PORTS = "ufw allow 7410:7413,7443/tcp && ufw allow 7413/udp"
 def test_readme_protects_a_running_application(servers: Servers, page: Reader) -> None:
     """The machines share a kernel, so they have no watchdog device. tests/e2e/vm/test_guides.py covers the reset."""
     assert f"`{OPEN_PORTS}`" in (ROOT / "README.md").read_text("utf-8")
-    for name, software in (("n1", ["nginx", "ufw"]), ("n2", ["ufw"])):
+    for name, software in (("n1", ["nginx", "ufw"]), ("n2", ["ufw"]), ("w", ["ufw"])):
         servers.boot(name, software=software, installed=False, native_directories=("/var/www", "/etc/nginx"))
         run(servers, name, f"ufw allow 80/tcp && ufw --force enable && {OPEN_PORTS}")
     add_router(servers)
     servers.write("n1", "/var/www/html/index.html", "before hasys")
 
-    page.run_through("hasys init", answers="y\ny")
+    page.run_through("hasys init", answers="y")
     page.run_through("hasys protect", answers="y")
     assert servers.get(SITE) == "before hasys"
     for name in NODES:
