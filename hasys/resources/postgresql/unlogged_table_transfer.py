@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple
 
 import anyio
 
@@ -288,7 +288,7 @@ def remove_chunks(cluster: PostgresCluster) -> None:
             file.unlink(missing_ok=True)
 
 
-async def remove_outdated_files(context: ReplicaContext) -> NoReturn:
+async def remove_outdated_files(context: ReplicaContext) -> None:
     """On a standby, keep removing the chunks and receipts of checkpoints that its WAL has passed."""
 
     def remove(position: int) -> None:
