@@ -164,10 +164,10 @@ PAST_FAULTS = {
         "0.7.0",
         "A recovery on an unplugged server made its old data replace the writes of the server that had taken over.",
         Bug(
-            "monitors/own_links.py",
+            "observation/own_links.py",
             "if not others or not all(faults):",
             "if True:",
-            "unit/monitors/test_own_links.py",
+            "unit/observation/test_own_links.py",
         ),
     ),
     "switchover-empties-unlogged-tables": Fault(

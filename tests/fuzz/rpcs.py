@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -21,6 +22,7 @@ from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
+from hasys.store.interfaces import EngineStatus
 from hasys.store.log.membership import Membership
 from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.node_watches import NodeWatches
@@ -63,6 +65,9 @@ def make_target(machine: ClusterStateMachine, config: NodeConfig) -> Callable[[b
 
 class _ImmediateEngine(MemoryEngine):
     """An in-memory engine whose membership changes complete immediately."""
+
+    def status(self) -> EngineStatus:
+        return replace(super().status(), voters=("n1", "n2"))
 
     def learners(self) -> frozenset[str]:
         return frozenset()

@@ -6,7 +6,7 @@ from anyio import to_thread
 
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
-from hasys.monitors.own_links import require_working_link
+from hasys.observation.own_links import require_working_link
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.state_machine import ClusterStateMachine
 

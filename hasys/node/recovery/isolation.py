@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
-from hasys.monitors.own_links import require_working_link
+from hasys.monitors.default_gateways import read_gateways
+from hasys.observation.own_links import require_working_link
 from hasys.reconciler.cluster import persistent_object_cache
 
 
@@ -18,4 +19,4 @@ def list_members(config: NodeConfig) -> list[Member]:
 
 def require_connection(config: NodeConfig) -> None:
     """Raise ``Refused`` if this server could not hear the other members even if they were running."""
-    require_working_link(config.me, list_members(config), persistent_object_cache.read_objects(config))
+    require_working_link(config.me, list_members(config), persistent_object_cache.read_objects(config), read_gateways())

@@ -8,9 +8,9 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.cli.commands.recover import command
-from hasys.monitors.own_links import OwnLinks
 from hasys.node.standalone import mode
 from hasys.node.standalone.units import UnitSet
+from hasys.observation.own_links import OwnLinks
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message

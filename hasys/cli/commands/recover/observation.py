@@ -28,7 +28,7 @@ from hasys.model.errors import ConfigRefused, HasysError, Refused, Unavailable, 
 from hasys.model.farm_names import is_instance
 from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import Phase
-from hasys.monitors import own_links
+from hasys.monitors.default_gateways import read_gateways
 from hasys.node.installation.systemd_unit_installer import is_service_installed
 from hasys.node.recovery import addresses, database_override, site_takeover, survivor
 from hasys.node.recovery.isolation import list_members
@@ -51,6 +51,7 @@ from hasys.node.recovery.plan import (
 from hasys.node.recovery.quorum_override import add_local_observation
 from hasys.node.recovery.unfinished_restore import read_remedy
 from hasys.node.supervision.process_specs import member_roles
+from hasys.observation import own_links
 from hasys.placement import replicated_data
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.store import service_record
@@ -73,7 +74,7 @@ def observe(context_path: Path, config: NodeConfig | None) -> Situation:
     situation = Situation(host=socket.gethostname())
     if config is not None:
         roles = member_roles(config) if systemd.is_running() and is_service_installed(config) else ()
-        links, cached = own_links.read_links(), persistent_object_cache.read_objects(config)
+        links, cached = own_links.read_links(read_gateways()), persistent_object_cache.read_objects(config)
         situation = replace(
             situation,
             node=config.name,

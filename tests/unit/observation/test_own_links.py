@@ -12,8 +12,8 @@ from hasys.api.server.lone_leader import require_connected_leader
 from hasys.config import Member
 from hasys.linux.netlink import Link
 from hasys.model.errors import Refused
-from hasys.monitors import own_links
-from hasys.monitors.own_links import OwnLinks
+from hasys.observation import own_links
+from hasys.observation.own_links import OwnLinks
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message, pattern
 
@@ -81,8 +81,8 @@ async def test_only_voter_accepts_no_confirmation_while_it_is_unplugged(monkeypa
     config: Any = SimpleNamespace(me=Member("n1", "Voter", (PUBLIC,)))
     state: Any = SimpleNamespace(list=lambda kind: nodes if kind == "Node" else [])
     engine: Any = SimpleNamespace(status=lambda: SimpleNamespace(voters=("n1",)))
-    monkeypatch.setattr(own_links, "read_links", lambda: machine("ok", "ok"))
+    monkeypatch.setattr(own_links, "read_links", lambda uplinks: machine("ok", "ok"))
     await require_connected_leader(config, state, engine)
-    monkeypatch.setattr(own_links, "read_links", lambda: machine("unplugged", "ok"))
+    monkeypatch.setattr(own_links, "read_links", lambda uplinks: machine("unplugged", "ok"))
     with pytest.raises(Refused, match=pattern("own_links.isolated")):
         await require_connected_leader(config, state, engine)

@@ -17,7 +17,6 @@ from hasys.linux.netlink import Link, RouteNetlink
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.network_faults import LinkProblem
-from hasys.monitors.default_gateways import read_gateways
 from hasys.v1 import objects_pb2 as pb
 
 _LOOPBACK = "lo"
@@ -84,20 +83,22 @@ class OwnLinks:
         return "" if link.carrier else LinkProblem.NO_CARRIER.describe(name)
 
 
-def read_links() -> OwnLinks:
+def read_links(uplinks: Collection[str] = ()) -> OwnLinks:
     with closing(RouteNetlink()) as kernel:
         links, addresses = kernel.links(), kernel.addresses()
     names = {link.index: link.name for link in links}
     return OwnLinks(
         {name: link for link in links for name in (link.name, *link.alternative_names)},
         {entry.address: names[entry.index] for entry in addresses if entry.index in names},
-        read_gateways().keys(),
+        uplinks,
     )
 
 
-def require_working_link(me: Member, members: Iterable[Member], objects: Iterable[pb.Object]) -> None:
+def require_working_link(
+    me: Member, members: Iterable[Member], objects: Iterable[pb.Object], uplinks: Collection[str] = ()
+) -> None:
     """Raise :class:`Refused` if this server's own links explain the silence of the other members."""
-    if problem := read_links().explain_isolation(me, members, objects):
+    if problem := read_links(uplinks).explain_isolation(me, members, objects):
         raise Refused(problem)
 
 
