@@ -161,7 +161,7 @@ class GuardProcess:
         )
         lease_end_file = emergency_reset.LeaseEndFile(config.run_dir)
         holder.previous_lease_end = lease_end_file.read(self.clock())
-        source = NodePolicySource(config, self.loop, self.route)
+        source, inherited = NodePolicySource(config, self.loop, self.route), inherited_fds()
         log_writer = worker_thread.WorkerThread("log", self.loop, self._log, lambda error: None)  # A journal can stall.
         locks = worker_thread.WorkerThread[Callable[[], str], str]("locks", self.loop, lambda search: search(), repr)
         deps = GuardDependencies(
@@ -184,7 +184,8 @@ class GuardProcess:
                 config.watchdog,
                 self.loop,
                 config.initial_cluster_timing().ttl / 2,
-                inherited_fd=inherited_fds().get("watchdog"),
+                inherited_fd=inherited.get("watchdog"),
+                inherited_softdog_fd=inherited.get("softdog"),
             ),
             push=self.agent_channel.push,
             policy_source=source,
@@ -278,6 +279,7 @@ class GuardProcess:
         self.sockets.close()
         if message := watchdog.stop():
             self._log(message)
+        notifier.send(ALIVE, softdog=watchdog.softdog_descriptor)  # It is disarmed only when its last copy is closed.
         held = sorted(self.guard.deps.holder.held_groups())
         self._log(
             "guard is stopping"
@@ -318,7 +320,7 @@ class GuardProcess:
         try:
             deps.watchdog.reconfigure(new.watchdog, new.name)
         finally:  # The supervisor and the leader must know of the watchdog's state at once.
-            self._notifier.send(ALIVE, watchdog=deps.watchdog.descriptor)
+            self._hand_over_watchdogs(ALIVE)
             deps.holder.schedule.broadcast_now(self.clock())
             self.guard.tick()
         deps.reset_machine = emergency_reset.reset_machine if _may_reset(new) else None
@@ -338,10 +340,15 @@ class GuardProcess:
 
         The supervisor keeps the descriptor open when this process exits.
         """
-        notifier.send(message, watchdog=self.guard.deps.watchdog.descriptor)
+        self._hand_over_watchdogs(message)
         if notifier.period:
             period = min(notifier.period, MAX_NOTIFY_INTERVAL_SECONDS)
             self.loop.call_at(self.clock() + period, lambda: self._notify_alive(notifier, ALIVE))
+
+    def _hand_over_watchdogs(self, message: str) -> None:
+        watchdog = self.guard.deps.watchdog
+        self._notifier.send(message, watchdog=watchdog.descriptor)
+        self._notifier.send(ALIVE, softdog=watchdog.softdog_descriptor)  # A message can name only one descriptor.
 
     def _collect_garbage(self) -> None:
         gc.collect()

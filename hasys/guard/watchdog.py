@@ -10,6 +10,8 @@ The kernel also pets the watchdog when its last descriptor is closed and when it
 started the guard therefore keeps the descriptor open for the next guard (``hasys.linux.sd_notify``), which adopts it
 unchanged (docs/development/decisions/0021).
 
+The guard treats softdog (:mod:`hasys.guard.softdog`) in the same way, and arms it beside any other device.
+
 The kernel interface is described in Documentation/watchdog/watchdog-api.rst and drivers/watchdog/watchdog_dev.c.
 """
 
@@ -26,8 +28,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from hasys.config import WatchdogConfig
+from hasys.guard import softdog
 from hasys.guard.event_loop import EventLoop
 from hasys.linux.procfs import read_value
+from hasys.linux.virtual_platform import find_hypervisor
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.value_class import value_class
@@ -39,6 +43,8 @@ ARM_RETRY_SECONDS = 10.0
 """The interval between attempts to arm a watchdog that could not be armed."""
 MODPROBE_TIMEOUT_SECONDS = 10.0
 """The time limit for loading the driver."""
+INTEL_TCO = "iTCO_wdt"
+"""The identity of a watchdog that resets only at its second expiry. A hypervisor can disable that reset invisibly."""
 _GETSUPPORT, _SETTIMEOUT, _GETTIMEOUT = 0x80285700, 0xC0045706, 0x80045707
 _MAGICCLOSE = 0x0100
 _INFO = struct.Struct("II32s")
@@ -63,9 +69,10 @@ class WatchdogDevice:
             self.timeout = self._negotiate_timeout(None if inherited_fd is not None and held else settings.timeout)
             """The timeout in seconds that the driver granted."""
             options, _, name = _INFO.unpack(fcntl.ioctl(self._fd, _GETSUPPORT, bytes(_INFO.size)))
+            self.identity: str = name.partition(b"\0")[0].decode(errors="replace")
             self.stoppable = read_sysfs_value(settings.device, "nowayout") != 1
             """Whether a graceful shutdown can disarm the watchdog."""
-            ipmi = name.rstrip(b"\0") == b"IPMI"
+            ipmi = self.identity == "IPMI"
             if self.stoppable and not options & _MAGICCLOSE and not ipmi:
                 reason = msg(
                     "guard_watchdog.no_magic_close",
@@ -121,16 +128,22 @@ class WatchdogDevice:
 
 
 def load_driver(settings: WatchdogConfig) -> None:
-    """Load the kernel module that node.yaml names, if the device does not exist.
+    """Load the kernel module that node.yaml names if the device does not exist, and softdog beside another device.
 
-    This takes time, so call it before any group is held. The module is loaded by name because distributions blacklist
+    This takes time, so call it before any group is held. A module is loaded by name because distributions blacklist
     watchdog modules for the lists of modules that are loaded at boot.
     """
-    if settings.mode != "off" and settings.driver and not path_exists(settings.device):
-        with suppress(OSError, subprocess.TimeoutExpired):  # the missing device is reported later
-            subprocess.run(
-                ["modprobe", settings.driver], stdin=subprocess.DEVNULL, timeout=MODPROBE_TIMEOUT_SECONDS, check=False
-            )
+    if settings.mode == "off":
+        return
+    if settings.driver and not path_exists(settings.device):
+        _load_module(settings.driver)
+    if path_exists(settings.device) and softdog.find_device() is None:
+        _load_module("softdog")
+
+
+def _load_module(name: str) -> None:
+    with suppress(OSError, subprocess.TimeoutExpired):  # the missing device is reported later
+        subprocess.run(["modprobe", name], stdin=subprocess.DEVNULL, timeout=MODPROBE_TIMEOUT_SECONDS, check=False)
 
 
 def _disarm(descriptor: int) -> None:
@@ -169,8 +182,9 @@ class WatchdogManager:
         max_lag: float,
         open: Callable[..., WatchdogDevice] = WatchdogDevice,
         inherited_fd: int | None = None,
+        inherited_softdog_fd: int | None = None,
     ) -> None:
-        """``max_lag`` is half a lease, in seconds. ``inherited_fd`` is the open descriptor of the previous guard."""
+        """``max_lag`` is half a lease, in seconds. The inherited descriptors are those of the previous guard."""
         self._callbacks = WatchdogCallbacks()
         """A placeholder until :meth:`start`. No device is open before then."""
         self.skipped_pets = 0
@@ -183,6 +197,9 @@ class WatchdogManager:
             inherited_fd,
         )
         self._device: WatchdogDevice | None = None
+        self._softdog: WatchdogDevice | None = None
+        """Armed only beside ``_device``, and only if that is another watchdog."""
+        self._inherited_softdog_fd = inherited_softdog_fd
         self._timer_serial = 0
         self.error = ""
         """Why the watchdog is not armed although node.yaml requests it."""
@@ -193,16 +210,25 @@ class WatchdogManager:
         return None if self._device is None else self._device.fileno()
 
     @property
+    def softdog_descriptor(self) -> int | None:
+        """The same for softdog, if it is armed beside another device."""
+        return None if self._softdog is None else self._softdog.fileno()
+
+    @property
     def name(self) -> str:
         """The state for the status and the leader, such as ``watchdog 10s``, or ``none`` if it is not armed."""
         if self._device is None:
             return "none"
-        return f"{self._settings.device.name} {self._device.timeout:g}s"
+        return f"{self._settings.device.name} {self.timeout:g}s"
 
     @property
     def timeout(self) -> float:
-        """The timeout in seconds, or 0 if the watchdog is not armed."""
-        return 0.0 if self._device is None else self._device.timeout
+        """The seconds after the last pet within which the machine is reset, or 0 if the watchdog is not armed."""
+        if self._device is None:
+            return 0.0
+        if self._softdog is not None:
+            return max(self._device.timeout, self._softdog.timeout)
+        return self._device.timeout * (2 if self._device.identity == INTEL_TCO else 1)
 
     @property
     def hold_refusal_reason(self) -> str:
@@ -216,7 +242,9 @@ class WatchdogManager:
         self._callbacks = callbacks
         if self._settings.mode != "off":
             self._arm_and_pet_if_idle()
-        elif self._inherited_fd is not None:
+            return
+        self._disarm_softdog()
+        if self._inherited_fd is not None:
             with suppress(OSError):
                 self._open(self._settings, self._inherited_fd).disarm()
 
@@ -257,9 +285,11 @@ class WatchdogManager:
                 )
             )
         if not is_off:
-            device.set_timeout(settings.timeout)
-        elif device.stoppable:
+            for armed in self._armed_devices:
+                armed.set_timeout(settings.timeout)
+        elif all(armed.stoppable for armed in self._armed_devices):
             self._device = None
+            self._disarm_softdog()
             device.disarm()
         else:
             raise Refused(
@@ -276,19 +306,27 @@ class WatchdogManager:
 
     def stop(self) -> str:
         """Disarm the watchdog at a graceful shutdown if nothing is held. Return a message to log, or ""."""
+        is_stoppable, timeout = all(armed.stoppable for armed in self._armed_devices), self.timeout
+        is_held = self._callbacks.is_holding() or self._callbacks.is_fencing()
+        if not (is_held and softdog.is_known_to_next_guard()):
+            self._disarm_softdog()
         device, self._device = self._device, None
         if device is None:
             return ""
-        if self._callbacks.is_holding() or self._callbacks.is_fencing():
+        if is_held:
             return (
                 "the watchdog stays armed because a group is held; it resets this machine within "
-                f"{device.timeout:g} s unless another guard starts"
+                f"{timeout:g} s unless another guard starts"
             )
         with suppress(OSError):
             device.disarm()
-        if not device.stoppable:
-            return f"the watchdog cannot be disarmed; it resets this machine within {device.timeout:g} s"
+        if not is_stoppable:
+            return f"the watchdog cannot be disarmed; it resets this machine within {timeout:g} s"
         return ""
+
+    @property
+    def _armed_devices(self) -> list[WatchdogDevice]:
+        return [device for device in (self._device, self._softdog) if device is not None]
 
     def _arm_and_pet_if_idle(self) -> None:
         if self._device is None:
@@ -303,10 +341,9 @@ class WatchdogManager:
 
     def _arm(self) -> None:
         name, inherited_fd, self._inherited_fd = self._settings.device, self._inherited_fd, None
+        held = self._callbacks.is_holding() or self._callbacks.is_fencing()
         try:
-            device = self._open(
-                self._settings, inherited_fd, held=self._callbacks.is_holding() or self._callbacks.is_fencing()
-            )
+            device = self._open(self._settings, inherited_fd, held=held)
         except OSError as e:
             hint = (
                 msg("guard_watchdog.busy", "; in use by another program, see 'hasys doctor'")
@@ -329,7 +366,38 @@ class WatchdogManager:
                 )
             )
             return
+        self._arm_softdog_beside(device, held=held)
+        is_in_service = held and inherited_fd is not None  # An upgrade must not stop the groups.
+        if device.identity == INTEL_TCO and self._softdog is None and not is_in_service and find_hypervisor():
+            with suppress(OSError):
+                device.disarm()
+            self._mark_unavailable(
+                msg(
+                    "guard_watchdog.needs_softdog",
+                    "{device}: iTCO_wdt may never reset a virtual machine, and softdog cannot be armed beside it; "
+                    "install that kernel module, and run 'modprobe softdog'",
+                    device=name,
+                )
+            )
+            return
         self._device, self.error = device, ""
+
+    def _arm_softdog_beside(self, device: WatchdogDevice, *, held: bool) -> None:
+        if device.identity == softdog.IDENTITY or (path := softdog.find_device()) is None:
+            self._disarm_softdog()
+            return
+        inherited_fd, self._inherited_softdog_fd = self._inherited_softdog_fd, None
+        with suppress(OSError):  # Another program may use it.
+            self._softdog = self._open(replace(self._settings, device=path), inherited_fd, held=held)
+
+    def _disarm_softdog(self) -> None:
+        device, inherited_fd = self._softdog, self._inherited_softdog_fd
+        self._softdog = self._inherited_softdog_fd = None
+        with suppress(OSError):
+            if device is not None:
+                device.disarm()
+            elif inherited_fd is not None:
+                _disarm(inherited_fd)
 
     def _pet(self) -> None:
         if self._device is None:
@@ -338,7 +406,8 @@ class WatchdogManager:
             self.skipped_pets += 1
             return
         try:
-            self._device.pet()
+            for armed in self._armed_devices:
+                armed.pet()
         except OSError as e:
             device, self._device = self._device, None
             with suppress(OSError):
@@ -346,6 +415,7 @@ class WatchdogManager:
             self._mark_unavailable(f"{self._settings.device}: {e.strerror or e}")
 
     def _mark_unavailable(self, reason: str) -> None:
+        self._disarm_softdog()
         self.error = reason
         if self.hold_refusal_reason:
             self._callbacks.on_lost(self.hold_refusal_reason)

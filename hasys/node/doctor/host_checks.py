@@ -16,9 +16,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config import NodeConfig, WatchdogConfig, endpoint
+from hasys.guard import softdog
 from hasys.guard.address_filter import check_kernel_support
 from hasys.guard.arbiter_disk import ArbiterDevice, ArbiterSlot
 from hasys.guard.nft import Nft, NftError, NftUnavailable
+from hasys.guard.watchdog import INTEL_TCO
 from hasys.linux import cgroup, syscalls
 from hasys.linux.procfs import read_value
 from hasys.model.advised_commands import shell_word
@@ -187,6 +189,10 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
             ),
             fix,
         )
+    if identity == INTEL_TCO and softdog.find_device() is None:
+        detail = msg("doctor.watchdog_lacks_softdog", "iTCO_wdt resets late or never, and softdog is not loaded")
+        fix = msg("doctor.load_softdog", "install the kernel module softdog, and restart hasys on this node")
+        return Finding(WARN, "watchdog", detail, fix)
     holders = _find_watchdog_holders(settings.device) if (_WATCHDOG_CLASS_DIR / name).exists() else []
     # Not the guard or its supervisor.
     if holders and not any(holder.startswith(("hasys", "python")) for holder in holders):

@@ -1,0 +1,27 @@
+"""Find the kernel's software watchdog, which the guard arms beside any other device.
+
+A device may reset its machine later than its driver says, or never, and only a reset would show that. The timer of
+softdog is exact, and the other device remains for a kernel that no longer runs timers.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from hasys.linux.procfs import read_value
+from hasys.util.files import path_exists
+
+IDENTITY = "Software Watchdog"
+CLASS_DIR = Path("/sys/class/watchdog")
+DEVICE_DIR = Path("/dev")
+
+
+def find_device() -> Path | None:
+    """Return the device of softdog, or None if its module is not loaded."""
+    names = (entry.name for entry in CLASS_DIR.glob("watchdog*") if read_value(entry / "identity") == IDENTITY)
+    return next((DEVICE_DIR / name for name in names), None)
+
+
+def is_known_to_next_guard() -> bool:
+    """Return whether this module is still installed. An older guard would inherit softdog and never pet it."""
+    return path_exists(Path(__file__))
