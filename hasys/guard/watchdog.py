@@ -137,7 +137,7 @@ def load_driver(settings: WatchdogConfig) -> None:
         return
     if settings.driver and not path_exists(settings.device):
         _load_module(settings.driver)
-    if path_exists(settings.device) and softdog.find_device() is None:
+    if settings.device.is_char_device() and softdog.find_device() is None:
         _load_module("softdog")
 
 
@@ -383,7 +383,8 @@ class WatchdogManager:
         self._device, self.error = device, ""
 
     def _arm_softdog_beside(self, device: WatchdogDevice, *, held: bool) -> None:
-        if device.identity == softdog.IDENTITY or (path := softdog.find_device()) is None:
+        is_wanted = device.identity != softdog.IDENTITY and self._settings.device.is_char_device()  # Not a stand-in.
+        if not is_wanted or (path := softdog.find_device()) is None:
             self._disarm_softdog()
             return
         inherited_fd, self._inherited_softdog_fd = self._inherited_softdog_fd, None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -18,7 +19,8 @@ from tests.support.messages import has_message
 
 pytestmark = proves("A27")
 
-REQUIRED = WatchdogConfig("required")
+REQUIRED = WatchdogConfig("required", Path(os.devnull))
+"""The device only has to be a character device. It is never opened."""
 
 
 class Machine:
@@ -36,7 +38,7 @@ class Machine:
 
     def open(self, settings: WatchdogConfig, inherited_fd: int | None = None, *, held: bool = False) -> Any:
         device = self.second if settings.device.name == "watchdog1" else self.first
-        return device.open(replace(settings, device=REQUIRED.device), inherited_fd, held=held)
+        return device.open(replace(settings, device=WatchdogConfig().device), inherited_fd, held=held)
 
     def start_guard(self, *inherited_fds: int) -> WatchdogManager:
         manager = WatchdogManager(REQUIRED, self.loop, 0.5, self.open, *inherited_fds)
@@ -53,12 +55,20 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 def test_softdog_is_loaded_once_beside_another_device(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     loaded: list[list[str]] = []
     monkeypatch.setattr("subprocess.run", lambda argv, **_: loaded.append(argv))
-    load_driver(WatchdogConfig("off", machine.sysfs))
+    load_driver(replace(REQUIRED, mode="off"))
+    load_driver(replace(REQUIRED, device=machine.sysfs / "watchdog0/identity"))
     assert not loaded
-    load_driver(WatchdogConfig("auto", machine.sysfs))
+    load_driver(REQUIRED)
     machine.register("watchdog1")
-    load_driver(WatchdogConfig("auto", machine.sysfs))
+    load_driver(REQUIRED)
     assert loaded == [["modprobe", "softdog"]]
+
+
+def test_softdog_is_not_armed_beside_a_regular_file(machine: Machine) -> None:
+    machine.register("watchdog1")
+    settings = replace(REQUIRED, device=machine.sysfs / "watchdog0/identity")
+    WatchdogManager(settings, machine.loop, 0.5, machine.open).start(WatchdogCallbacks())
+    assert (machine.first.armed, machine.second.armed) == (True, False)
 
 
 @proves("S1b")

@@ -251,7 +251,6 @@ def test_driver_is_loaded_only_when_device_is_missing(tmp_path: Path, monkeypatc
     monkeypatch.setattr("subprocess.run", lambda argv, **_: loaded.append(argv))
     load_driver(WatchdogConfig("auto", tmp_path / "none"))
     load_driver(WatchdogConfig("off", tmp_path / "none", driver="softdog"))
-    monkeypatch.setattr("hasys.guard.softdog.find_device", lambda: tmp_path)
     load_driver(WatchdogConfig("auto", tmp_path, driver="softdog"))  # the device exists
     load_driver(WatchdogConfig("auto", tmp_path / "none", driver="softdog"))
     assert loaded == [["modprobe", "softdog"]]
