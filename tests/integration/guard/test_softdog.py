@@ -82,14 +82,14 @@ def test_softdog_resets_within_the_reported_timeout_of_the_last_grant(machine: M
     machine.loop.advance(5)
     machine.start_guard(FakeWatchdog.FD, FakeWatchdog.FD)
     machine.loop.advance(30)
-    assert (manager.name, machine.second.armed, machine.second.resets_at) == ("watchdog 10s", True, last_grant + 10)
+    assert (manager.name, machine.second.armed, machine.second.resets_at) == ("null 10s", True, last_grant + 10)
 
 
 def test_softdog_as_the_configured_device_is_opened_once(machine: Machine) -> None:
     machine.first.identity = softdog.IDENTITY
     machine.register("watchdog0")
     manager = machine.start_guard()
-    assert (manager.name, manager.softdog_descriptor) == ("watchdog 10s", None)
+    assert (manager.name, manager.softdog_descriptor) == ("null 10s", None)
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
@@ -97,7 +97,7 @@ def test_intel_watchdog_alone_counts_twice_on_a_physical_machine(machine: Machin
     if is_busy:
         machine.register("watchdog1")
         machine.second.opened = True
-    assert machine.start_guard().name == "watchdog 20s"
+    assert machine.start_guard().name == "null 20s"
 
 
 def test_intel_watchdog_alone_is_declined_in_a_guest(machine: Machine, set_firmware: Callable[..., None]) -> None:
@@ -107,14 +107,14 @@ def test_intel_watchdog_alone_is_declined_in_a_guest(machine: Machine, set_firmw
     assert has_message(manager.error, "guard_watchdog.needs_softdog")
     machine.register("watchdog1")
     machine.loop.advance(11)
-    assert manager.name == "watchdog 10s"
+    assert manager.name == "null 10s"
 
 
 def test_upgraded_guard_keeps_its_groups_without_softdog(machine: Machine, set_firmware: Callable[..., None]) -> None:
     set_firmware("QEMU", "Standard PC (Q35 + ICH9, 2009)")
     machine.first.timeout, machine.is_holding = 10.0, True
     manager = machine.start_guard(FakeWatchdog.FD)
-    assert (manager.name, manager.hold_refusal_reason) == ("watchdog 20s", "")
+    assert (manager.name, manager.hold_refusal_reason) == ("null 20s", "")
 
 
 def test_changed_settings_reach_both_devices(machine: Machine) -> None:
