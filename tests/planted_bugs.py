@@ -40,6 +40,26 @@ class Fault:
 
 
 PAST_FAULTS = {
+    "unreserved-disk-fails-over-on-silence": Fault(
+        "0.7.0",
+        "An unreserved shared disk was mounted elsewhere while the virtual machine that had it was only paused.",
+        Bug(
+            "lease/possible_holders.py",
+            ".unbounded and self._may_be_active_on(node, group)",
+            ".unbounded and False",
+            "sim/test_grants_unbounded.py",
+        ),
+    ),
+    "intel-watchdog-resets-late": Fault(
+        "0.7.0",
+        "A failover did not wait for a hung node whose watchdog resets after twice its timeout, or never.",
+        Bug(
+            "guard/watchdog.py",
+            "self._arm_softdog_beside(device, held=held)",
+            "pass",
+            "integration/guard/test_softdog.py",
+        ),
+    ),
     "paused-node-writes-shared-disk": Fault(
         "0.6.0",
         "A virtual machine that was paused past a failover overwrote synced data on a shared disk when it resumed.",

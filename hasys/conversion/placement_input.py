@@ -257,6 +257,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         jobs_endless=status.jobs_endless,
         progress=status.progress,
         refused=status.refused,
+        hazard=resource_kind(stored).find_hazard(stored),
     )
 
 

@@ -32,6 +32,8 @@ class GroupAssignment(Assignment):
 
     Each value is the node's watchdog timeout plus 0.5 s, or the time to wait for a fence.
     """
+    unbounded: frozenset[str] = frozenset()
+    """The nodes on which the group's resources may write until the node reports their end or is confirmed to be off."""
     candidates: frozenset[str] = frozenset()
     """The nodes whose quorum override for this group the leader adopts (docs/development/decisions/0005)."""
 

@@ -259,7 +259,20 @@ class PossibleHolders:
             is_clear = node in self._fenced or any(
                 released_epochs.get(group, -1) >= epoch for released_epochs in per_boot
             )
-            yield node, 0.0 if is_clear else self._post_lease_seconds(group, node)
+            if is_clear:
+                yield node, 0.0
+            elif node in self._assignments.groups[group].unbounded and self._may_be_active_on(node, group):
+                yield node, _NEVER
+            else:
+                yield node, self._post_lease_seconds(group, node)
+
+    def _may_be_active_on(self, node: str, group: str) -> bool:
+        """Return False only if the node's last report in this term and the answer to it both lack the group."""
+        guard = self._guards.get(node)
+        if guard is None or guard.last is None or guard.grant is None:
+            return True
+        is_granted = any(group == named for named, *_ in guard.grant.groups)
+        return is_granted or group in guard.held or group in guard.overrides or group in guard.lingering
 
     def grant_expiry_on_other_nodes(self, node: str, group: str, now: float, *, granted_only: bool = False) -> float:
         """Return when this leader's last grant of the group to another node expires, or -inf if none is left.

@@ -16,6 +16,7 @@ from hasys.model.adoption import GroupAdoption
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.in_sync_set import ReplicaMetadata
+from hasys.model.lost_node_hazard import Hazard
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceFault, InterfaceLossPolicy
 from hasys.model.operation_requests import Operation as Operation
@@ -195,6 +196,7 @@ class Resource:
     """A counter that rises while a long start or stop makes progress."""
     refused: bool = False
     """Whether it has failed without being started, because the node's software does not suit the data."""
+    hazard: Hazard = Hazard.NONE
 
     @property
     def key(self) -> str:

@@ -18,6 +18,7 @@ from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.placement import adoptions, directory_replica_eligibility, farm_relays, group_rules, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.lost_node_hazards import explain_manual_failover
 from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import with_node_unreachable
 
@@ -27,7 +28,12 @@ STABLE_SECONDS = 5.0
 
 def explain_not_redundant(group: Group, view: ClusterView) -> str:
     """Return why the group would not survive the loss of its node, or "" if it would."""
-    return explain_no_takeover(group, view) or _explain_differences(group, view) or _explain_failed_proof(group, view)
+    return (
+        explain_no_takeover(group, view)
+        or explain_manual_failover(group, view)
+        or _explain_differences(group, view)
+        or _explain_failed_proof(group, view)
+    )
 
 
 def _explain_failed_proof(group: Group, view: ClusterView) -> str:
@@ -119,6 +125,8 @@ def explain_standby_not_ready(group: Group, view: ClusterView) -> str:
     """
     is_automatic = not (group.manual or group.record.paused or explain_maintenance(group, view))
     if not view.two_node_takeover or group.farm or not is_automatic or not _is_serving(group):
+        return ""
+    if explain_manual_failover(group, view):
         return ""
     for name, node in voting_members(view).items():
         ready = node.seen.takeover_groups

@@ -11,6 +11,7 @@ from hasys.model.message_codes import Reason, ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
+from hasys.placement.lost_node_hazards import find_hazardous_resource
 from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline, last_contact
 from hasys.placement.role_table import GroupSituation
 
@@ -203,6 +204,18 @@ def _block_on_unreleased_holders(builder: DecisionBuilder, name: str) -> PhaseOv
                         "(lastResort: none); make sure that {node} is powered off and run 'hasys fence-confirm "
                         "{node}'",
                         node=node.name,
+                    ),
+                )
+            resource = find_hazardous_resource(group, node)
+            if resource is not None and not node.record.fence_confirmed and node.fencing is None:
+                return _await_confirmation(
+                    node.name,
+                    msg(
+                        "placement.lost_with_hazard",
+                        "{node} is lost and could still write through {resource}; make sure that {node} is powered "
+                        "off, not paused, and run 'hasys fence-confirm {node}'",
+                        node=node.name,
+                        resource=resource.name,
                     ),
                 )
             fence_error = node.fencing.record.failed if node.fencing is not None else ""

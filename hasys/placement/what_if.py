@@ -24,6 +24,7 @@ from hasys.placement.group_redundancy_check import (
     predict_anchor_failover,
     voting_members,
 )
+from hasys.placement.lost_node_hazards import explain_manual_failover
 from hasys.placement.node_conditions import condition_of, discovery_deadline, has_recent_contact, with_node_unreachable
 from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 from hasys.placement.role_table_outcomes import explain_no_automatic_move
@@ -126,11 +127,7 @@ def predict_node_loss(name: str, view: ClusterView) -> Mapping[str, Prediction]:
     if view.nodes[name].seen.needed:
         predictions = {group.name: _predict_without_quorum(group, name, view, after) for group in view.groups.values()}
     else:
-        builder = evaluate_placement(after)
-        predictions = {
-            name: _predict_group(_live_holder(view.groups[name], view), group, builder)
-            for name, group in builder.groups.items()
-        }
+        predictions = _predict_with_quorum(view, after)
     return {
         name: prediction
         for name, prediction in predictions.items()
@@ -146,11 +143,7 @@ def predict_site_loss(node: str, view: ClusterView) -> Mapping[str, Prediction]:
         after = _view_with_node_lost(name, after)
     voters = voting_members(after)
     if 2 * sum(member.seen.connected for member in voters.values()) > len(voters):
-        builder = evaluate_placement(after)
-        predictions = {
-            name: _predict_group(_live_holder(view.groups[name], view), group, builder)
-            for name, group in builder.groups.items()
-        }
+        predictions = _predict_with_quorum(view, after)
     else:
         predictions = {name: _predict_manual_recovery(group, view, after) for name, group in view.groups.items()}
     return {
@@ -158,6 +151,17 @@ def predict_site_loss(node: str, view: ClusterView) -> Mapping[str, Prediction]:
         for name, prediction in predictions.items()
         if _is_affected(view.groups[name], prediction, view)
     }
+
+
+def _predict_with_quorum(view: ClusterView, after: ClusterView) -> dict[str, Prediction]:
+    """Predict the outcome for each group when the nodes that are lost in ``after`` leave a majority."""
+    builder, predictions = evaluate_placement(after), {}
+    for name, group in builder.groups.items():
+        holder = _live_holder(view.groups[name], view)
+        is_lost = holder and builder.get_node_condition(holder).is_lost
+        reason = explain_manual_failover(view.groups[name], view) if is_lost else ""
+        predictions[name] = Prediction(holder, "", reason) if reason else _predict_group(holder, group, builder)
+    return predictions
 
 
 def _predict_manual_recovery(group: Group, view: ClusterView, after: ClusterView) -> Prediction:

@@ -153,6 +153,8 @@ class ResourceCondition:
     """Whether none of them is expected to end."""
     refused: bool = False
     """Whether the failure is a :class:`StartRefused`. It too lasts until the next update."""
+    reserved: bool | None = False
+    """Whether the storage refuses the writes of other nodes to a running disk, or None until that has been checked."""
     progress: int = 0
     """A counter that rises while a long start or stop makes progress. It lasts until the state changes."""
     commits_waiting_since: float | None = None

@@ -3087,7 +3087,7 @@ class GroupView(_message.Message):
     drill_overdue: _builtins.bool
     """Two scheduled drills were due since the most recent one."""
     only_differences: _builtins.bool
-    """The group is not redundant, and `differences` or a failed proof is the only cause."""
+    """The group is not redundant, only because of `differences`, a failed proof, or a failover that needs a confirmation."""
     notable_differences: _builtins.int
     """The number of differences that are neither breaking nor accepted."""
     held_by: _builtins.str

@@ -2219,6 +2219,7 @@ class ResourceStatus(_message.Message):
     PROGRESS_FIELD_NUMBER: _builtins.int
     JOBS_ENDLESS_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
+    UNRESERVED_IN_GUEST_FIELD_NUMBER: _builtins.int
     PROMOTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
@@ -2249,6 +2250,8 @@ class ResourceStatus(_message.Message):
     """For ScheduledJobs: none of the running jobs is expected to end. Absent otherwise."""
     refused: _builtins.bool
     """In state Failed: nothing was started, because the node's software does not suit the data. Absent otherwise."""
+    unreserved_in_guest: _builtins.bool
+    """For a disk on shared storage: the node that last mounted it is a virtual machine, and had no reservation. Absent otherwise."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -2293,12 +2296,13 @@ class ResourceStatus(_message.Message):
         progress: _builtins.int | None = ...,
         jobs_endless: _builtins.bool | None = ...,
         refused: _builtins.bool | None = ...,
+        unreserved_in_guest: _builtins.bool | None = ...,
         promotion: Global___Promotion | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "jobs_endless", b"jobs_endless", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "_unreserved_in_guest", b"_unreserved_in_guest", "jobs_endless", b"jobs_endless", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "since", b"since", "unreserved_in_guest", b"unreserved_in_guest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "jobs_endless", b"jobs_endless", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "_unreserved_in_guest", b"_unreserved_in_guest", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "jobs_endless", b"jobs_endless", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state", "unreserved_in_guest", b"unreserved_in_guest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__jobs_endless: _TypeAlias = _typing.Literal["jobs_endless"]  # noqa: Y015
     _WhichOneofArgType__jobs_endless: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless"]  # noqa: Y015
@@ -2308,6 +2312,8 @@ class ResourceStatus(_message.Message):
     _WhichOneofArgType__progress: _TypeAlias = _typing.Literal["_progress", b"_progress"]  # noqa: Y015
     _WhichOneofReturnType__refused: _TypeAlias = _typing.Literal["refused"]  # noqa: Y015
     _WhichOneofArgType__refused: _TypeAlias = _typing.Literal["_refused", b"_refused"]  # noqa: Y015
+    _WhichOneofReturnType__unreserved_in_guest: _TypeAlias = _typing.Literal["unreserved_in_guest"]  # noqa: Y015
+    _WhichOneofArgType__unreserved_in_guest: _TypeAlias = _typing.Literal["_unreserved_in_guest", b"_unreserved_in_guest"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__jobs_endless) -> _WhichOneofReturnType__jobs_endless | None: ...
     @_typing.overload
@@ -2316,6 +2322,8 @@ class ResourceStatus(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__progress) -> _WhichOneofReturnType__progress | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__refused) -> _WhichOneofReturnType__refused | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__unreserved_in_guest) -> _WhichOneofReturnType__unreserved_in_guest | None: ...
 
 Global___ResourceStatus: _TypeAlias = ResourceStatus  # noqa: Y015
 

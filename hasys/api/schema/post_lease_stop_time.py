@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.api.schema.kinds import RESOURCES, Resource, resource_kind
+from hasys.model.lost_node_hazard import Hazard
 from hasys.v1 import objects_pb2 as pb
 
 WATCHDOG_MARGIN = 0.5
@@ -18,7 +19,7 @@ EMERGENCY_RESET_MARGIN = 1.0
 """The seconds that a machine may take beyond ``unmount_timeout`` to reset itself (hasys/guard/emergency_reset.py)."""
 
 TIMED_KINDS = (*(kind.name for kind in RESOURCES.values() if kind.unmount_timeout), "Monitor")
-"""The kinds whose spec affects these results. For all other kinds, only their presence matters."""
+"""The kinds whose spec or status affects these results. For all other kinds, only their presence matters."""
 
 
 def can_outlive_lease(members: Iterable[Resource | pb.Monitor]) -> bool:
@@ -27,6 +28,12 @@ def can_outlive_lease(members: Iterable[Resource | pb.Monitor]) -> bool:
         bool(member.spec.restart.command) if isinstance(member, pb.Monitor) else resource_kind(member).outlives_lease
         for member in members
     )
+
+
+def max_hazard(members: Iterable[Resource | pb.Monitor]) -> Hazard:
+    """Return how these resources can damage data from a lost node, however long the next node has waited."""
+    resources = (member for member in members if not isinstance(member, pb.Monitor))
+    return max((resource_kind(each).find_hazard(each) for each in resources), default=Hazard.NONE)
 
 
 def watchdog_deadline(watchdog: float) -> float:

@@ -116,7 +116,9 @@ class ObjectCache:
             old = group_resources.get(ref.name)
             self._track_spec_change(old, resource)
             group_resources[ref.name] = resource
-            return set() if old is not None and _has_same_spec(old, resource) else {ref.group}
+            is_same = old is not None and _has_same_spec(old, resource)
+            was_unreserved = old is not None and old.status.unreserved_in_guest  # It decides about a takeover.
+            return set() if is_same and was_unreserved == resource.status.unreserved_in_guest else {ref.group}
         if obj.WhichOneof("kind") == "monitor":
             self._monitors.setdefault(ref.group, {})[ref.name] = obj.monitor
             return {ref.group}

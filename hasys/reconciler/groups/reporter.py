@@ -8,6 +8,7 @@ from dataclasses import replace
 import anyio
 
 from hasys.api.schema.kinds import Ref, Resource, resource_kind
+from hasys.linux.virtual_platform import find_hypervisor
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import Phase, boot_hash
@@ -20,6 +21,14 @@ from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.resource_runner import ResourceRunner
 from hasys.resources.driver import ResourceCondition, State
 from hasys.v1 import objects_pb2 as pb
+
+
+def _is_unreserved_in_guest(resource: Resource, condition: ResourceCondition) -> bool:
+    """A node that has yet to mount the disk repeats the stored value, on which its own wait depends."""
+    if condition.state is not State.RUNNING or condition.reserved is None:
+        return resource.status.unreserved_in_guest
+    is_unreserved = resource_kind(resource).mounts_shared_storage(resource) and not condition.reserved
+    return is_unreserved and bool(find_hypervisor())
 
 
 class GroupReporter:
@@ -225,6 +234,7 @@ class GroupReporter:
             running_jobs=condition.running_jobs,
             jobs_endless=condition.jobs_endless or None,
             refused=condition.refused or None,
+            unreserved_in_guest=_is_unreserved_in_guest(resource, condition) or None,
             progress=progress or None,
             degraded=degraded and self._context.cache.level >= cluster_level.DEGRADED_RESOURCES,
             boot=boot_hash(self._context.guard.boot_id) if self._context.cache.level >= cluster_level.FARMS else 0,

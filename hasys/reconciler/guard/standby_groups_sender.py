@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.data_holders import holders_of
 from hasys.api.schema.kinds import Resource
-from hasys.api.schema.post_lease_stop_time import can_outlive_lease, unmount_deadline, watchdog_deadline
+from hasys.api.schema.post_lease_stop_time import can_outlive_lease, max_hazard, unmount_deadline, watchdog_deadline
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.guard.protocol import StandbyGroup
 from hasys.model.adoption import AdoptionPhase
@@ -57,6 +57,7 @@ class StandbyGroupsSender(ChangeSender):
                 and not self._guard.is_frozen(name)
                 and self.is_in_sync(name)
                 and self._are_volumes_in_sync(group)
+                and not self._needs_confirmation(group)
                 and not is_in_maintenance(self._cache, name, _find_holder(group, self._node))
             }
         )
@@ -89,6 +90,12 @@ class StandbyGroupsSender(ChangeSender):
         resources = self._cache.resources(group.metadata.name).values()
         volumes = (resource for resource in resources if isinstance(resource, pb.ReplicatedVolume))
         return all(holders_of(group, volume).is_in_sync(self._node) for volume in volumes)
+
+    def _needs_confirmation(self, group: pb.Group) -> bool:
+        """Return whether the group may start here only once an operator has confirmed that its Active is off."""
+        holder = self._cache.nodes.get(_find_holder(group, self._node), pb.Node())
+        hazard = max_hazard(self._cache.resources(group.metadata.name).values())
+        return not group.metadata.owner and hazard.needs_confirmation(seconds(holder.status.watchdog))
 
     def _post_lease_activity_seconds(self, group: str) -> float:
         """Return the seconds for which the group's resources can remain active after the Active's lease expires.

@@ -17,7 +17,7 @@ import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.disks import device as devices
-from hasys.linux.disks.luns import Lun, luns_of, paths_outside_map, volumes_on
+from hasys.linux.disks.luns import Lun, is_only_on_luns, luns_of, paths_outside_map, volumes_on
 from hasys.linux.disks.reservation import Reply
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.resources.driver import DriverContext, PermanentError
@@ -49,6 +49,8 @@ class DiskReservation:
         """What the last check has found wrong, although this node can write."""
         self.loss = ""
         """Why this node can no longer write, or ""."""
+        self.is_held: bool | None = None if spec.reservation == pb.SharedDiskSpec.Auto else False
+        """Whether the group has reserved the disk, or None after the adoption of a mount until the first check."""
         self._context, self._spec, self._mounts = context, spec, mounts
         self._device, self._group = spec.device, context.instance.group
         self._probed: dict[Lun, int] = {}
@@ -72,6 +74,7 @@ class DiskReservation:
             self.warning, self.loss, self._probed, self._lvm_obstacle = "", "", {}, None
             self._check_due = 0.0
             obstacle = await self._acquire_with_retry(number, on_wait)
+            self.is_held = self._is_wanted and not obstacle
             try:
                 yield
             except PermanentError as e:
@@ -202,6 +205,8 @@ class DiskReservation:
         self._probed = {lun: self._probed[lun] for lun in map(_with_all_paths, luns) if lun in self._probed}
         if any("error" in state and not state.get("is_unsupported") for state in states.values()):
             return  # The watch of the paths reports a disk that does not answer.
+        holders = [state.get("holder", 0) for state in states.values()]
+        self.is_held = is_only_on_luns(number) and all(rules.is_key_of(self._group, key) for key in holders)
         try:
             is_expected = not await self._find_obstacle(number, states.values())
         except OSError:

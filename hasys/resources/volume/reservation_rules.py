@@ -13,6 +13,7 @@ from collections.abc import Collection, Sequence
 from hasys.linux.disks import device as devices
 from hasys.linux.disks.luns import Lun, is_only_on_luns, luns_of, name_of, volumes_on
 from hasys.linux.disks.reservation import Reply
+from hasys.linux.virtual_platform import find_hypervisor
 from hasys.model.coded_messages import msg, program_output
 
 _PREFIX = 0x6873
@@ -123,7 +124,16 @@ def describe_failure(device: str, error: str) -> str:
 
 
 def describe_risk(device: str, obstacle: str) -> str:
-    """Return what is not covered without a reservation."""
+    """Return what follows from the lack of a reservation."""
+    if find_hypervisor():
+        return msg(
+            "shared_disk.not_reserved_in_guest",
+            "hasys cannot reserve {device}, because {reason}; a paused virtual machine could destroy the file system, "
+            "so a failover needs a fence agent, or waits for 'hasys recover'; to accept the risk instead, set "
+            "spec.reservation to Disabled",
+            device=device,
+            reason=obstacle,
+        )
     return msg(
         "shared_disk.not_reserved",
         "hasys cannot reserve {device}, because {reason}; a server that is paused past a failover can damage the file "

@@ -513,7 +513,8 @@ class SharedDiskDriver(Driver):
         )
         message = join_texts("; ", filter(None, [replication, warning]))
         is_degraded = bool(self._path_watch.outage) or (self._replica is not None and self._replica.relies_on_peer)
-        self.set_state(State.RUNNING, message, move_blocker=findings if is_blocked else "", degraded=is_degraded)
+        blocker, reserved = findings if is_blocked else "", self._reservation is not None and self._reservation.is_held
+        self.set_state(State.RUNNING, message, move_blocker=blocker, degraded=is_degraded, reserved=reserved)
 
     def _report_failover_risks(self) -> None:
         """Report in advance anything that would make the next move fail."""

@@ -10,10 +10,17 @@ from typing import cast
 from hasys.api.schema import kinds
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.post_lease_stop_time import TIMED_KINDS, can_outlive_lease, unmount_deadline, watchdog_deadline
+from hasys.api.schema.post_lease_stop_time import (
+    TIMED_KINDS,
+    can_outlive_lease,
+    max_hazard,
+    unmount_deadline,
+    watchdog_deadline,
+)
 from hasys.api.schema.protobuf_time_conversion import seconds, timing_of
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.model.farm_bucket_sets import from_hex
+from hasys.model.lost_node_hazard import Hazard
 from hasys.store.raft.awaited_survivor_file import Wait
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
@@ -26,6 +33,7 @@ class PostLeaseActivity:
 
     unmounted_after: float | None
     outlives_lease: bool
+    hazard: Hazard
 
 
 class AssignmentCache:
@@ -161,6 +169,7 @@ class AssignmentCache:
             revoked=assignment.revoked,
             overrun=self._max_mount_time_after_proof(group.metadata.name),
             node_overruns=self._post_lease_time_by_node(group),
+            unbounded=self._find_unbounded_nodes(group),
             earlier=tuple((holder.node, holder.epoch) for holder in assignment.earlier),
             carried=assignment.carried,
             candidates=_override_candidates(group),
@@ -205,6 +214,18 @@ class AssignmentCache:
             linger_times |= {node: math.inf for node in nodes - {""} if self._cannot_self_fence(node)}
         return linger_times
 
+    def _find_unbounded_nodes(self, group: pb.Group) -> frozenset[str]:
+        """Return the recorded holders for which no time is long enough to wait.
+
+        A node that was removed from the cluster could neither report nor be confirmed to be off.
+        """
+        hazard, assignment = self._get_post_lease_activity(group.metadata.name).hazard, group.status.assignment
+        if not hazard or group.metadata.owner:
+            return frozenset()
+        holders = (assignment.node, assignment.previous_node, *(holder.node for holder in assignment.earlier))
+        members = (node for node in holders if self._machine.node(node) is not None)
+        return frozenset(node for node in members if hazard.needs_confirmation(self._watchdog_timeout(node)))
+
     def _get_post_lease_activity(self, group: str) -> PostLeaseActivity:
         if (overrun := self._overruns.get(group)) is None:
             stored_group = self._machine.group(group)
@@ -213,7 +234,9 @@ class AssignmentCache:
                 for obj in self._machine.members_of(group).values()
                 if is_run_by_group_itself(stored_group, obj)
             ]
-            overrun = self._overruns[group] = PostLeaseActivity(unmount_deadline(members), can_outlive_lease(members))
+            overrun = self._overruns[group] = PostLeaseActivity(
+                unmount_deadline(members), can_outlive_lease(members), max_hazard(members)
+            )
         return overrun
 
     def _time_until_fenced(self, node: str) -> float:

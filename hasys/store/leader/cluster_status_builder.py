@@ -48,6 +48,7 @@ from hasys.placement.group_redundancy_check import (
     explain_not_redundant,
     explain_standby_not_ready,
 )
+from hasys.placement.lost_node_hazards import explain_manual_failover
 from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import (
     DISK_NOT_WRITABLE,
@@ -389,7 +390,8 @@ class StatusBuilder:
         result.typed_reason.CopyFrom(reason_message(stored_reason(status)))
         result.typed_alone.CopyFrom(reason_message(classify_problem(alone, info, view)))
         result.redundant = not alone
-        result.only_differences = bool(alone and (info.differences or info.failed_proofs)) and not (
+        allows_planned_moves = info.differences or info.failed_proofs or explain_manual_failover(info, view)
+        result.only_differences = bool(alone and allows_planned_moves) and not (
             inputs.store_full or explain_no_takeover(info, view) or explain_standby_not_ready(info, view)
         )
         result.notable_differences = sum(
@@ -453,7 +455,11 @@ class StatusBuilder:
     def _post_lease_active_time(self, group: str) -> float:
         """Return the seconds for which the group's resources can stay active on its node after the node is lost."""
         assignment = self._assignments().groups.get(group)
-        return assignment.post_lease_seconds_on(assignment.node) if assignment else 0.0
+        if assignment is None:
+            return 0.0
+        return (
+            math.inf if assignment.node in assignment.unbounded else assignment.post_lease_seconds_on(assignment.node)
+        )
 
     def _compute_failover_bound(self, group: Group, view: ClusterView, overrun: float) -> float:
         # A follower starts only after its anchors have ended on the lost node.

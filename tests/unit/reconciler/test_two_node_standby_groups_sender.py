@@ -143,6 +143,24 @@ async def test_target_of_a_switchover_takes_over_from_a_source_that_dies_during_
     assert guard.updates == [groups]
 
 
+async def test_no_takeover_once_a_guest_has_mounted_a_disk_without_a_reservation() -> None:
+    cache, guard = ObjectCache(), RecordingGuard()
+    disks = [
+        pb.SharedDisk(metadata={"name": "data", "group": "web"}, status={"unreserved_in_guest": value})
+        for value in (False, True)
+    ]
+    cache.apply(WatchBatch([(kinds.wrap(group_on_n2()), False)], synced=True))
+    sender = StandbyGroupsSender(cache, guard, NODE)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(sender.run)
+        for disk in disks:
+            assert cache.apply(WatchBatch([(kinds.wrap(disk), False)])) == {"web"}
+            sender.schedule_send()
+            await anyio.sleep(RETRY_SECONDS)
+        tasks.cancel_scope.cancel()
+    assert [list(update) for update in guard.updates] == [["web"], []]
+
+
 async def test_standby_groups_are_sent_on_change_and_to_new_guard() -> None:
     cache, guard = ObjectCache(), RecordingGuard()
     sender = StandbyGroupsSender(cache, guard, NODE)

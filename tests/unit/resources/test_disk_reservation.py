@@ -137,6 +137,24 @@ async def test_start_takes_the_lun_at_once_and_a_stop_keeps_it(node: Node) -> No
         await node.start()
 
 
+async def test_reservation_counts_as_held_only_while_the_storage_has_it(node: Node) -> None:
+    await node.start()
+    assert node.reservation.is_held
+    adopted = DiskReservation(node.context, node.resource.spec, node)
+    assert adopted.is_held is None
+    await adopted.check(VOLUME)
+    assert adopted.is_held
+    node.lun.keys, node.lun.holder = {}, ""
+    await adopted.check(VOLUME, at_once=True)
+    assert adopted.is_held is False
+
+
+async def test_disk_with_an_obstacle_does_not_count_as_held(node: Node) -> None:
+    node.add_volume()
+    await node.start()
+    assert node.reservation.is_held is False
+
+
 async def test_no_path_is_registered_while_the_old_mount_exists(node: Node) -> None:
     await node.start()
     node.reserve_elsewhere()

@@ -194,3 +194,24 @@ def test_incremental_update_equals_full_read(seed: int) -> None:
         if rng.random() < 0.7:
             assert cache() == AssignmentCache(log.machine)()
     assert applied > 50
+
+
+def member(name: str) -> pb.Object:
+    return pb.Object(node=pb.Node(metadata={"name": name}))
+
+
+def test_holder_of_an_unreserved_disk_in_a_guest_is_unbounded_while_it_is_a_member(log: CommandLog) -> None:
+    cache, obj = AssignmentCache(log.machine, lambda _: 10.0), disk(5.0)
+    log.must_put(obj, member("n1"))
+    log.assign(node="n1", epoch=2, previous_node="removed", previous_epoch=1)
+    assert not cache().groups["web"].unbounded
+    obj.shared_disk.status.unreserved_in_guest = True
+    log.apply(Mutation(put_status=obj))
+    assert cache().groups["web"].unbounded == {"n1"}
+
+
+def test_holder_of_a_volume_group_is_unbounded_without_a_watchdog(log: CommandLog) -> None:
+    volumes = pb.OcfResource(metadata={"name": "vg", "group": "web"}, spec={"agent": "ocf:heartbeat:LVM-activate"})
+    log.must_put(pb.Object(ocf_resource=volumes), member("n1"), member("n2"))
+    log.assign(node="n2", epoch=2, previous_node="n1", previous_epoch=1)
+    assert AssignmentCache(log.machine, lambda node: 10.0 * (node == "n2"))().groups["web"].unbounded == {"n1"}

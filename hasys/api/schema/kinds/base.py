@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.data_holders import DataHolders
+from hasys.model.lost_node_hazard import Hazard
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -200,6 +201,10 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """
     needs_node_fencing: Callable[[ResourceT], bool] = lambda resource: False
     """Return whether the guard cannot undo all that the resource does, so that a lost node should be reset."""
+    mounts_shared_storage: Callable[[ResourceT], bool] = lambda resource: False
+    """Return whether the resource mounts a block device to which the next node would write too."""
+    find_hazard: Callable[[ResourceT], Hazard] = lambda resource: Hazard.NONE
+    """Return how the resource can damage data from a lost node. The result may depend on its status."""
     shared_device: Callable[[ResourceT], str] | None = None
     """For a disk that all nodes reach, return its device."""
     may_be_reserved: Callable[[ResourceT], bool] = lambda resource: False

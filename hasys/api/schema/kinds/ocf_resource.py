@@ -14,6 +14,7 @@ from hasys.model.cluster_level import MIGRATION_LEVEL
 from hasys.model.coded_messages import msg
 from hasys.model.data_holders import DataHolders, of_promotion
 from hasys.model.farm_names import farm_of
+from hasys.model.lost_node_hazard import Hazard
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -42,6 +43,11 @@ STORAGE_AGENTS = frozenset((
     "openstack-cinder-volume", "oraasm", "vdo-vol",
 ))  # fmt: skip
 """The agents that provide the disks on which later resources have their data."""
+GUEST_AGENTS = frozenset(("VirtualDomain", "Xen", "docker", "docker-compose", "lxc", "podman"))
+"""The agents whose service writes from outside the resource's cgroup."""
+_SHAREABLE_FILE_SYSTEMS = ("cifs", "glusterfs", "ceph", "nfs", "nfs4", "none", "smbfs", "tmpfs")
+"""The types that two nodes may have mounted at once. A bind mount has the type none."""
+_STANDARD_PROVIDERS = ("ocf:heartbeat:", "ocf:pacemaker:")
 _LOCAL_FILE_SYSTEMS = ("ext2", "ext3", "ext4", "xfs")
 _DEVICE_TAG = re.compile(r"(?:(?P<uuid>-U ?|--uuid |UUID=)|-L ?|--label |LABEL=)(?P<value>[\w.-]+)", re.ASCII)
 
@@ -124,6 +130,22 @@ def _needs_node_fencing(resource: pb.OcfResource) -> bool:
     return not (is_standard_agent(spec.agent, PROCESS_AGENTS | HARMLESS_AGENTS) or find_mount(spec))
 
 
+def _mounts_shared_storage(resource: pb.OcfResource) -> bool:
+    mount = find_mount(resource.spec)
+    return mount is not None and not mount.device.startswith("/dev/drbd")
+
+
+def _find_hazard(resource: pb.OcfResource) -> Hazard:
+    spec = resource.spec
+    if resource.status.unreserved_in_guest:
+        return Hazard.PAUSE
+    if is_standard_agent(spec.agent, ("Filesystem",)):
+        is_safe = find_mount(spec) or spec.parameters.get("fstype") in _SHAREABLE_FILE_SYSTEMS
+        return Hazard.NONE if is_safe else Hazard.HANG
+    is_unknown = not spec.agent.startswith(_STANDARD_PROVIDERS)
+    return Hazard.HANG if is_unknown or is_standard_agent(spec.agent, STORAGE_AGENTS | GUEST_AGENTS) else Hazard.NONE
+
+
 def _restart_role(resource: pb.OcfResource) -> RestartRole:
     spec = resource.spec
     if is_standard_agent(spec.agent, STORAGE_AGENTS):
@@ -184,6 +206,8 @@ KIND = ResourceKind[pb.OcfResource](
     start_duration=lambda resource: duration_field_seconds(resource.spec.timeouts, "start") or DEFAULT_TIMEOUT_SECONDS,
     unmount_timeout=lambda resource: UNMOUNT_TIMEOUT_SECONDS if find_mount(resource.spec) else None,
     needs_node_fencing=_needs_node_fencing,
+    mounts_shared_storage=_mounts_shared_storage,
+    find_hazard=_find_hazard,
     restart_role=_restart_role,
     columns=(Column("AGENT", lambda resource: resource.spec.agent),),
     status_columns=(RESTARTS_COLUMN,),

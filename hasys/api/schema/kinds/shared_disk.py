@@ -6,6 +6,7 @@ from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.lost_node_hazard import Hazard
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -25,6 +26,11 @@ def _required_cluster_level(disk: pb.SharedDisk) -> tuple[str, int] | None:
     return msg("feature.disk_reservation", "the reservation of a shared disk"), cluster_level.DISK_RESERVATIONS
 
 
+def _find_hazard(disk: pb.SharedDisk) -> Hazard:
+    is_accepted = disk.spec.HasField("reservation") and disk.spec.reservation == pb.SharedDiskSpec.Disabled
+    return Hazard.PAUSE if disk.status.unreserved_in_guest and not is_accepted else Hazard.NONE
+
+
 KIND = ResourceKind[pb.SharedDisk](
     name="SharedDisk",
     field="shared_disk",
@@ -33,6 +39,8 @@ KIND = ResourceKind[pb.SharedDisk](
     message=pb.SharedDisk,
     shared_device=lambda resource: resource.spec.device,
     may_be_reserved=lambda resource: resource.spec.HasField("reservation"),
+    mounts_shared_storage=lambda disk: True,
+    find_hazard=_find_hazard,
     feature_level=_required_cluster_level,
     complete_spec=_complete_spec,
     check_in_state=lambda ref, disk, state: state.check_no_mount_conflict(ref, disk, "spec.mountPoint"),
