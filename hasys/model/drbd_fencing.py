@@ -7,6 +7,8 @@ is none, and DRBD continues at once. The argument is in docs/development/archite
 
 from __future__ import annotations
 
+import re
+
 from hasys.model.mount_table import HOLD_DIRECTORY, HOLD_PREFIX
 
 POLICY = "resource-and-stonith"
@@ -22,7 +24,32 @@ def handler_line(minor: int) -> str:
 
 def list_settings(minor: int, drbd_version: int) -> list[str]:
     """Return each setting inside the section of the resource file to which it belongs."""
-    return [f"{'net' if drbd_version >= 9 else 'disk'} {{ {POLICY_LINE} }}", f"handlers {{ {handler_line(minor)} }}"]
+    return [f"{policy_section(drbd_version)} {{ {POLICY_LINE} }}", f"handlers {{ {handler_line(minor)} }}"]
+
+
+def policy_section(drbd_version: int) -> str:
+    return "net" if drbd_version >= 9 else "disk"
+
+
+def add_settings(text: str, minor: int, drbd_version: int) -> str | None:
+    """Return a resource file that hasys has written with the settings, and otherwise unchanged.
+
+    Return None if the file has another policy or handler, or if its sections have been rearranged.
+    """
+    settings = (("fencing", POLICY_LINE, policy_section(drbd_version)), ("fence-peer", handler_line(minor), "handlers"))
+    for keyword, line, section in settings:
+        uncommented = re.sub(r"#.*", "", text)
+        if line in uncommented:
+            continue
+        if re.search(rf"\b{keyword}\s", uncommented):
+            return None
+        if section == "handlers" and not re.search(r"\bhandlers\b", uncommented):
+            text = text.replace("\n  net {\n", "\n  handlers {\n  }\n  net {\n", 1)
+        opening = f"\n  {section} {{\n"
+        if text.count(opening) != 1:
+            return None
+        text = text.replace(opening, f"{opening}    {line}\n")
+    return text
 
 
 def waits_for_hold(minor: int, dump_output: str, show_output: str) -> bool:

@@ -26,6 +26,7 @@ DEVICE_WAIT_SECONDS = 30
 DEFAULT_RECONNECT_SECONDS = 10
 """The default interval between attempts to reconnect to a lost peer."""
 FILE_SYSTEMS = ("ext4", "xfs")
+CONFIG_DIR = Path("/etc/drbd.d")
 IMAGE_DIR = Path("/var/lib/hasys/volumes")
 """The directory that holds the image files of file-backed volumes."""
 SPLIT_BRAIN = "split brain"

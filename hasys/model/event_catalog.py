@@ -823,7 +823,8 @@ _REASONS = (
     EventReason(
         "SettingsChanged", N, "the configuration of {resource} was changed on {node}: {cause}",
         meaning="The configuration files of a PostgreSQL primary have changed, and its standbys receive them. The "
-        "event names the parameters and files, but no values.",
+        "event names the parameters and files, but no values. hasys also reports with it that it has added its "
+        "handler to the resource file of a DRBD volume.",
     ),
     EventReason(
         "SettingsOverridden", N, "ALTER SYSTEM was undone for {resource} on {node}: {cause}",

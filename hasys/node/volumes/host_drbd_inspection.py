@@ -18,13 +18,13 @@ from hasys.model import drbd_fencing
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume, major_version
-from hasys.model.drbd_volume_config import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
+from hasys.model.drbd_volume_config import CONFIG_DIR, FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 from hasys.model.errors import Refused
 from hasys.util import commands
 from hasys.util.files import nearest_existing, read_regular
 from hasys.util.install_hints import DNF, install_command
 
-DRBD_CONFIG_DIR = Path("/etc/drbd.d")
+DRBD_CONFIG_DIR = CONFIG_DIR
 PROC_DRBD = Path("/proc/drbd")
 RESERVE_DIVISOR = 20
 """When a large file is created, one twentieth of the file system must remain free."""

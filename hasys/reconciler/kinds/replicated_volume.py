@@ -13,6 +13,7 @@ from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.monitoring.volume_metrics import VolumeMetrics
 from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
+from hasys.reconciler.replicas.volume_handlers import HandlerUpgrade
 from hasys.reconciler.replicas.volumes import VolumeRecord
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.kind_registration import DRBD, GET_RECORD, NEEDS_MAJORITY
@@ -94,4 +95,4 @@ async def wire(agent: Components) -> None:
     )
     metrics = VolumeMetrics(agent.node, agent.cache, DrbdAdmin().status)
     agent.metric_sources.append(metrics.add_metrics)
-    agent.start(metrics)
+    agent.start(metrics, HandlerUpgrade(agent.node, agent.cache, DrbdAdmin(), agent.reporter.record_event))

@@ -45,6 +45,15 @@ class DrbdAdmin:
         """Return whether the volume has the ``fence-peer`` handler of hasys, or None if that is unknown."""
         return await drbd.waits_for_hold(resource, device, self._run, self._paths)
 
+    async def set_fencing_policy(self, resource: str, section: str) -> None:
+        """Set the policy in the kernel. Unlike ``adjust``, this never connects or attaches.
+
+        The ``drbdadm`` of DRBD 8.4 does not pass on the options from the resource file.
+        """
+        option = f"--fencing={drbd_fencing.POLICY}"
+        if error := await self._drbdadm(f"{section}-options", resource, STATUS_TIMEOUT_SECONDS, option):
+            raise HasysError(error)
+
     async def resume_after_lost_peer(self, resource: str, device: str) -> None:
         """Resume I/O if only a lost peer keeps it suspended. Raise ``HasysError`` if a tool cannot be run.
 
@@ -61,7 +70,10 @@ class DrbdAdmin:
         The change is never forced, because only an operator may decide to lose data. Raise ``HasysError`` if
         ``drbdadm`` cannot be run or times out.
         """
-        code, output = await self._run((self._paths.program_path("drbdadm"), role, resource), timeout)
+        return await self._drbdadm(role, resource, timeout)
+
+    async def _drbdadm(self, command: str, resource: str, timeout: float, *options: str) -> str:
+        code, output = await self._run((self._paths.program_path("drbdadm"), command, *options, resource), timeout)
         if code == 0:
             return ""
         lines = [line.strip() for line in output.splitlines()]
@@ -72,7 +84,7 @@ class DrbdAdmin:
         return msg(
             "replicated_volume.drbdadm_failed",
             "drbdadm {command} {resource}: {output} (exit status {status})",
-            command=role,
+            command=command,
             resource=resource,
             output=error[:200],
             status=code,

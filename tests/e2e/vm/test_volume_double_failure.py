@@ -39,5 +39,7 @@ def test_d1_no_synced_write_is_lost_in_double_failures(env: DrbdClusterEnv) -> N
 def test_volume_without_fencing_loses_synced_writes(env: DrbdClusterEnv) -> None:
     """The control, which shows that a round can detect a loss. Each round races against the agent's next poll."""
     for name in NODES:
+        # Without its plan, the file is not one to which the agent would add the handler again.
+        env.sh(name, "sed -i -e '/^# plan: /d' /etc/drbd.d/data.res")
         env.sh(name, "sed -i -e '/fencing /d' -e '/fence-peer /d' /etc/drbd.d/data.res && sync && drbdadm adjust data")
     assert any(fail_twice(env, after_write=True).lost_writes for _ in range(5))

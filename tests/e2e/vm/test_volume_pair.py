@@ -144,6 +144,7 @@ class TestSafe:
     ) -> None:
         active, standby = wait_for_redundancy(env)
         for name in NODES:
+            env.sh(name, f"sed -i '/^# plan: /d' {RESOURCE_FILE}")  # The agent would repair a file of its own.
             env.sh(name, f"sed -i -e '/fencing /d' -e '/handlers {{/,/}}/d' {RESOURCE_FILE} && drbdadm adjust data")
         doctor = env.sh(active, f"{hasys_in_guest(active)} doctor --config /state/{active}/node.yaml -o json || true")
         assert has_message(doctor, "doctor.volume_without_handler"), doctor

@@ -88,7 +88,7 @@ def problem_and_fix_lines(volume: VolumeInfo, by_node: dict[str, VolumeState]) -
 
 
 def print_fencing_advice(volume: VolumeInfo, by_node: dict[str, VolumeState]) -> None:
-    """Print the settings that a node lacks. hasys does not add them, because the user may have edited the file."""
+    """Print the settings that a node lacks. hasys adds them only to a file that it has written itself."""
     nodes_by_settings: dict[tuple[str, ...], list[str]] = {}
     for node, state in by_node.items() if len(by_node) == 2 else ():
         if not state.get("waits_for_hold", True):

@@ -1,0 +1,97 @@
+"""Add the ``fence-peer`` handler to the resource files that a version of hasys without it has written."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from pathlib import Path
+
+import anyio
+
+from hasys.api.schema.kinds import Ref
+from hasys.model import drbd_fencing
+from hasys.model.coded_messages import msg
+from hasys.model.drbd_volume_config import CONFIG_DIR, from_resource_file
+from hasys.model.errors import HasysError
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.groups.fence_plan_builder import ref_of
+from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.util.async_commands import run_abandonable
+from hasys.util.files import path_exists, read_regular, replace_file
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+INTERVAL_SECONDS = 10.0
+BACKUP_SUFFIX = ".before-handler"
+
+
+class HandlerUpgrade:
+    """Examines each local volume once for each start of the agent, at a time when its replicas are in sync."""
+
+    def __init__(
+        self, node: str, cache: ObjectCache, drbd: DrbdAdmin, record_event: Callable[[str, Ref, int, str], None]
+    ) -> None:
+        self._node, self._cache, self._drbd, self._record_event = node, cache, drbd, record_event
+        self._examined: set[str] = set()
+
+    async def run(self) -> None:
+        while True:
+            await anyio.sleep(INTERVAL_SECONDS)
+            await self.examine_volumes()
+
+    async def examine_volumes(self) -> None:
+        volumes = [
+            resource
+            for name, group in self._cache.groups.items()
+            if any(candidate.name == self._node for candidate in group.spec.nodes)
+            for resource in self._cache.resources(name).values()
+            if isinstance(resource, pb.ReplicatedVolume) and resource.metadata.uid not in self._examined
+        ]
+        for volume in volumes:
+            if await self._is_in_sync(volume.spec):
+                self._examined.add(volume.metadata.uid)
+                try:
+                    await self._upgrade(volume)
+                except (HasysError, OSError) as e:  # The doctor and 'hasys data status' report the missing handler.
+                    log.warning("cannot add the fence-peer handler to %s: %s", volume.spec.drbd_resource, e)
+
+    async def _is_in_sync(self, spec: pb.ReplicatedVolumeSpec) -> bool:
+        try:
+            replicas = (await self._drbd.status(spec.drbd_resource, spec.device)).replicas
+        except HasysError:
+            return False
+        return bool(replicas) and all(peer.is_in_sync for peer in replicas)
+
+    async def _upgrade(self, volume: pb.ReplicatedVolume) -> None:
+        resource, device = volume.spec.drbd_resource, volume.spec.device
+        file = CONFIG_DIR / f"{resource}.res"
+        if await self._drbd.waits_for_hold(resource, device) is not False:
+            return
+        if not await run_abandonable(path_exists, file):
+            return
+        old = (await run_abandonable(read_regular, file)).decode(errors="surrogateescape")
+        plan = from_resource_file(old)
+        if plan is None or (new := drbd_fencing.add_settings(old, plan.minor, plan.drbd)) is None:
+            return  # The file, or its way of fencing, is the user's.
+        backup = file.with_name(file.name + BACKUP_SUFFIX)
+        if new != old:  # Otherwise an earlier agent ended before it had told the kernel.
+            await run_abandonable(_write, backup, old)
+            await run_abandonable(_write, file, new)
+        if await self._drbd.waits_for_hold(resource, device) is None:  # A syntax error would affect every volume.
+            await run_abandonable(_write, file, old)
+            log.warning("DRBD rejects %s with the fence-peer handler, so the file was restored", file)
+            return
+        await self._drbd.set_fencing_policy(resource, drbd_fencing.policy_section(plan.drbd))
+        cause = msg(
+            "replicated_volume.handler_added",
+            "added the fence-peer handler to {path}; the previous file is {backup}",
+            path=file,
+            backup=backup,
+        )
+        self._record_event("SettingsChanged", ref_of(volume), 0, cause)
+
+
+def _write(path: Path, text: str) -> None:
+    mode = path.with_name(path.name.removesuffix(BACKUP_SUFFIX)).stat().st_mode  # It may contain a shared secret.
+    replace_file(path, text.encode(errors="surrogateescape"), mode & 0o777)
