@@ -7,6 +7,7 @@ import platform
 import re
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import anyio
@@ -14,12 +15,14 @@ import anyio
 from hasys.linux import drbd
 from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
+from hasys.linux.netlink import RouteNetlink
 from hasys.model import drbd_fencing
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume, major_version
 from hasys.model.drbd_volume_config import CONFIG_DIR, FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 from hasys.model.errors import Refused
+from hasys.monitors.default_gateways import read_gateways
 from hasys.util import commands
 from hasys.util.files import nearest_existing, read_regular
 from hasys.util.install_hints import DNF, install_command
@@ -123,6 +126,15 @@ def _tcp_ports_in_use() -> Iterator[int]:
         table = Path("/proc/net") / name
         for line in table.read_text().splitlines()[1:] if table.exists() else ():
             yield int(line.split()[1].rpartition(":")[2], 16)
+
+
+def list_unrouted_addresses() -> list[str]:
+    """Return the addresses, with their prefix lengths, of the interfaces that have no default route."""
+    gateways = read_gateways()
+    with closing(RouteNetlink()) as netlink:
+        routed = {link.index for link in netlink.links() if link.name in gateways}
+        addresses = (each for each in netlink.addresses() if each.index not in routed and not each.link_local)
+        return [f"{each.address}/{each.prefix}" for each in addresses]
 
 
 def read_plan(name: str) -> VolumePlan | None:

@@ -42,6 +42,7 @@ def check(name: str, disk: str, size: int, fs: str) -> steps.HostFacts:
     existing = volumes_host.read_plan(name)
     minors, ports = volumes_host.minors_and_ports_in_use()
     reply: steps.HostFacts = {"host": os.uname().nodename, "drbd": version, "minors": minors, "ports": ports}
+    reply["unrouted"] = volumes_host.list_unrouted_addresses()
     if existing is not None:
         reply["plan"] = existing.to_json()
         if disk:

@@ -184,7 +184,8 @@ async def plan_install(
                     device=values["device"],
                 )
             )
-        volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress)
+        virtual_ips = [str(addresses.address)] if addresses is not None else []
+        volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress, virtual_ips)
         values["device"] = volume.plan.device
     created = load_manifest(definition, _render(definition, values, group, nodes, addresses)).objects
     await preflight.check_cluster_level(cluster, definition, created)

@@ -32,6 +32,7 @@ from hasys.workflows.node_calls import call_step
 from hasys.workflows.node_selection import eligible_nodes
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes.lookup import list_volumes
+from hasys.workflows.volumes.private_network import explain_shared, list_candidates
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -57,6 +58,9 @@ class VolumeRequest:
     """The size in bytes of the image file on each node, if no disks are given."""
     addresses: Mapping[str, str]
     reconnect: int
+    allows_shared_network: bool = False
+    virtual_ips: Sequence[str] = ()
+    """The addresses that clients will use, besides those that the cluster already has."""
 
 
 async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressCallback = ignore_progress) -> None:
@@ -74,7 +78,12 @@ async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressC
         return
     await _apply_objects_or_refuse(cluster, build_objects(request, PLACEHOLDER_MINOR, group), dry_run=True)
     replies = await run_check_step_on_nodes(cluster, request, nodes, description)
-    plan = resume_or_build_plan(request, await replication_addresses(cluster, request, nodes), replies, on_progress)
+    remedy = msg(
+        "volume_workflow.private_network_options",
+        "name a private network with --address, or add --allow-shared-network",
+    )
+    addresses = await replication_addresses(cluster, request, replies, remedy)
+    plan = resume_or_build_plan(request, addresses, replies, on_progress)
     source = (await _active_node(cluster, request.group) if group is None else "") or nodes[0]
     await provision_replicas(cluster, plan, nodes, source, description, on_progress)
     await _apply_objects_or_refuse(cluster, build_objects(request, plan.minor, group))
@@ -287,12 +296,33 @@ async def _default_nodes(cluster: Client) -> Sequence[str]:
     return pairs[0] if len(pairs) == 1 else nodes
 
 
-async def replication_addresses(cluster: Client, request: VolumeRequest, nodes: Sequence[str]) -> Mapping[str, str]:
-    """Return each node's replication address: the requested one, or else the node's first address."""
+async def replication_addresses(
+    cluster: Client, request: VolumeRequest, replies: Mapping[str, HostFacts], remedy: str
+) -> Mapping[str, str]:
+    """Return each node's replication address: the requested one, or else its address in the first private network.
+
+    Raises :class:`Refused` with ``remedy`` if the network is shared and the request does not allow that.
+    """
     node_addresses = {
         item.node.metadata.name: item.node.spec.addresses for item in (await cluster.list("Node")).objects
     }
-    return {node: request.addresses.get(node) or node_addresses[node][0] for node in nodes}
+    candidates = list_candidates({node: node_addresses[node] for node in replies}, request.addresses)
+    stored = [item.virtual_ip.spec.address for item in (await cluster.list("VirtualIP")).objects]
+    unrouted = {node: reply.get("unrouted") for node, reply in replies.items()}
+    reasons = [explain_shared(each, unrouted, [*stored, *request.virtual_ips]) for each in candidates]
+    if "" in reasons:
+        return candidates[reasons.index("")]
+    if request.allows_shared_network or any("plan" in reply for reply in replies.values()):  # It has been chosen.
+        return candidates[0]
+    raise Refused(
+        msg(
+            "volume_workflow.shared_network",
+            "DRBD is not encrypted, so other machines on its network could read and change the data ({reason}); "
+            "{advice}",
+            reason=reasons[0],
+            advice=remedy,
+        )
+    )
 
 
 async def _active_node(cluster: Client, group: str) -> str:

@@ -46,6 +46,7 @@ async def plan_volume(
     values: Mapping[str, str],
     nodes: Sequence[str],
     on_progress: ProgressCallback = ignore_progress,
+    virtual_ips: Sequence[str] = (),
 ) -> PendingVolume:
     """Check both servers and return the volume to create, without changing anything. Raises :class:`Refused`."""
     disk, directory, name = values["device"], values["folder"], values["resource"]
@@ -57,12 +58,19 @@ async def plan_volume(
                 count=len(nodes),
             )
         )
-    request = create.VolumeRequest(name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS)
+    is_shared = values.get("volume-network") == "shared"
+    request = create.VolumeRequest(
+        name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS, is_shared, virtual_ips
+    )
     description = f"hasys volume create {name}"
     replies = await create.run_check_step_on_nodes(cluster, request, nodes, description)
-    plan = create.resume_or_build_plan(
-        request, await create.replication_addresses(cluster, request, nodes), replies, on_progress
+    remedy = msg(
+        "volume_workflow.private_network_parameters",
+        "give the cluster a second, private network (see 'hasys help networks'), use data=directory, or add --set "
+        "volume-network=shared",
     )
+    addresses = await create.replication_addresses(cluster, request, replies, remedy)
+    plan = create.resume_or_build_plan(request, addresses, replies, on_progress)
     capacity = min((reply["size"] for reply in replies.values() if "size" in reply), default=0)
     sizes = [await call_step(cluster, node, volume_steps.used(directory), description) for node in nodes]
     used = sizes[0]

@@ -33,7 +33,8 @@ pytestmark = [
 def test_b4_module_on_drbd_loses_no_write_on_kill_move_or_power_loss(name: str) -> None:
     module = builtin_modules()[name]
     module_test = replace(
-        parse_tests(module)[0], set={**parse_tests(module)[0].set, "data": "volume", "device": "/dev/vdb"}
+        parse_tests(module)[0],
+        set={**parse_tests(module)[0].set, "data": "volume", "device": "/dev/vdb", "volume-network": "shared"},
     )
     if unmet := missing_prerequisite() or " ".join(missing_packages(module_test.packages)):
         pytest.skip(f"needs {unmet}")

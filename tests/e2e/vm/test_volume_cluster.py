@@ -50,7 +50,8 @@ def read_lines(env: DrbdClusterEnv, name: str) -> list[str]:
 @proves("D1", "B2")
 def test_d1_written_data_survives_power_loss_of_active(env: DrbdClusterEnv) -> None:
     env.hasys(
-        "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb", timeout=SLOW_TIMEOUT
+        "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb",
+        "--allow-shared-network", timeout=SLOW_TIMEOUT,
     )  # fmt: skip
     env.wait_active("n1", SLOW_TIMEOUT, "shop")
     append_line(env, "n1", "first")

@@ -62,7 +62,17 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MariaDbEnv]:
 @proves("B4", "D1")
 def test_b4_new_mariadb_on_replicated_volume_keeps_every_row_after_power_cut(env: MariaDbEnv) -> None:
     env.hasys(
-        "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb", timeout=SLOW_TIMEOUT
+        "volume",
+        "create",
+        "data",
+        "-g",
+        "shop",
+        "--mount",
+        "/srv/shop",
+        "--disk",
+        "/dev/vdb",
+        "--allow-shared-network",
+        timeout=SLOW_TIMEOUT,
     )
     env.wait_active("n1", SLOW_TIMEOUT, "shop")
     wait_in_sync(env)

@@ -33,7 +33,7 @@ pytestmark = [
 ]
 
 DATA_DIR = "/srv/data"
-ANSWERS = {"data": "volume", "device": "/dev/vdb", "resource": "r0", "folder": DATA_DIR}
+ANSWERS = {"data": "volume", "device": "/dev/vdb", "resource": "r0", "folder": DATA_DIR, "volume-network": "shared"}
 CREATE_DATA = (
     f"mkdir -p {DATA_DIR}/db; chown 105:109 {DATA_DIR}; chmod 700 {DATA_DIR};"
     f" cd {DATA_DIR}; echo old >db/rows; ln -s db link; head -c{4 * CHUNK_BYTES} /dev/urandom >big"

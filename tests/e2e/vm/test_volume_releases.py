@@ -34,6 +34,7 @@ def test_old_program_does_not_run_on_a_migrated_volume(images: Images, tmp_path:
         servers["n1"].run("systemctl enable --now board")
         servers.wait_success("n1", f"test -s {DATA}/board")
         settings = f"--set unit=board.service --set folder={DATA} --set data=volume --set device=/dev/sdb1"
+        settings += " --set volume-network=shared"
         servers["n1"].run(f"hasys protect --module mirror --group app {settings} --address {VIP} --yes")
         for name in NODES:  # DRBD starts a resync slowly, but nothing else competes for this disk.
             servers[name].run("drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")

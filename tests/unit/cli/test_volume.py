@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,6 +20,7 @@ from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
 from hasys.node.volumes import data_import, provisioning, step_command
 from hasys.node.volumes import host_drbd_inspection as volumes_host
+from hasys.workflows.volumes.private_network import explain_shared, list_candidates
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import group_manifest
@@ -47,6 +49,56 @@ def test_new_group_gets_the_two_nodes_of_one_site(hasys: Run, simulated: Simulat
     simulated.add_member(Member("dr1", "Observer", ("192.0.2.5",), site="busan", copies=True))
     assert hasys(*CREATE_ARGS, "--disk", "/dev/sdb1").exit_code == 0
     assert [node.name for node in simulated.get("Group", "db").spec.nodes] == ["n1", "n2"]
+
+
+def respond_with_networks(*networks: str, plans: list[VolumePlan]) -> Callable[..., Any]:
+    """Answer as nodes whose interfaces without a default route are in these networks, such as ``10.0.0.{}/24``."""
+
+    def respond(step: str, node: str, arguments: dict[str, Any]) -> Any:
+        if step == "make":
+            plans.append(drbd_volume_config.from_json(arguments["text"]))
+        reply = respond_ready(step, node, arguments)
+        return {**reply, "unrouted": [each.format(node[-1]) for each in networks]} if step == "check" else reply
+
+    return respond
+
+
+PRIVATE_ADDRESSES = ("--address", "n1=10.0.0.1", "--address", "n2=10.0.0.2")
+
+
+@pytest.mark.parametrize(
+    ("network", "code"), [("10.9.9.{}/24", "network_routed"), ("10.0.0.{}/32", "network_not_direct")]
+)
+def test_shared_network_is_refused_unless_it_is_allowed(
+    hasys: Run, simulated: SimulatedCluster, network: str, code: str
+) -> None:
+    nodes = VolumeSteps(simulated, respond_with_networks(network, plans=[]))
+    refusal = hasys(*CREATE_ARGS, "--disk", "/dev/sdb1", *PRIVATE_ADDRESSES)
+    assert has_message(refusal.stderr, f"volume_workflow.{code}")
+    assert sorted(nodes.steps) == ["check n1", "check n2"]
+    assert hasys(*CREATE_ARGS, "--disk", "/dev/sdb1", *PRIVATE_ADDRESSES, "--allow-shared-network").exit_code == 0
+
+
+def test_private_network_needs_no_permission(hasys: Run, simulated: SimulatedCluster) -> None:
+    plans: list[VolumePlan] = []
+    VolumeSteps(simulated, respond_with_networks("10.0.0.{}/24", plans=plans))
+    assert has_message(hasys(*CREATE_ARGS, "--disk", "/dev/sdb1").stderr, "volume_workflow.network_routed")
+    assert hasys(*CREATE_ARGS, "--disk", "/dev/sdb1", *PRIVATE_ADDRESSES).exit_code == 0
+    assert [side.address for side in plans[0].sides] == ["10.0.0.1", "10.0.0.2"]
+
+
+def test_network_with_a_virtual_ip_is_passed_over_for_the_next_one() -> None:
+    known = {"n1": ["192.0.2.1", "fd00::1"], "n2": ["192.0.2.2", "fd00::2"]}
+    unrouted = {node: [f"{first}/24", f"{second}/64"] for node, (first, second) in known.items()}
+    first, second = (explain_shared(each, unrouted, ["192.0.2.50/32"]) for each in list_candidates(known, {}))
+    assert has_message(first, "volume_workflow.network_has_clients", address="192.0.2.50")
+    assert not second
+
+
+def test_interface_with_a_default_route_is_not_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "127.0.0.1/8" in volumes_host.list_unrouted_addresses()
+    monkeypatch.setattr(volumes_host, "read_gateways", lambda: {"lo": ("127.0.0.254",)})
+    assert "127.0.0.1/8" not in volumes_host.list_unrouted_addresses()
 
 
 def test_second_volume_can_be_created_in_same_group(hasys: Run, simulated: SimulatedCluster) -> None:

@@ -18,7 +18,12 @@ class _Disk(TypedDict, total=False):
     size: int
 
 
-class HostFacts(ExistingVolume, _Disk):
+class _Networks(TypedDict, total=False):
+    unrouted: list[str]
+    """The node's addresses, with prefix lengths, on interfaces without a default route. Absent before hasys 0.7."""
+
+
+class HostFacts(ExistingVolume, _Disk, _Networks):
     """A node's DRBD version, and the minors and ports that are in use."""
 
     host: str

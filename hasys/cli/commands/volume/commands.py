@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from hasys.api.schema.string_formats import check_ip_address
 from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
@@ -97,13 +98,18 @@ def volume() -> None:
     help="A node's address on a dedicated replication network. Repeat for each node.",
 )
 @click.option(
+    "--allow-shared-network",
+    is_flag=True,
+    help="If there is no private network, replicate over one that other machines use. DRBD is not encrypted.",
+)
+@click.option(
     "--reconnect", type=DurationParam(), default=f"{DEFAULT_RECONNECT_SECONDS}s", show_default=True, metavar="DURATION",
     help="Interval between attempts to reconnect to a lost replica. The attempts never stop.",
 )  # fmt: skip
 @context_option
 def create(
     name: str, group: str, mount: str, disks: Sequence[str], size: int | None, fs: str, addresses: Sequence[str],
-    reconnect: float,
+    allow_shared_network: bool, reconnect: float,
 ) -> None:  # fmt: skip
     """Create a replicated volume for a group to mount.
 
@@ -132,8 +138,12 @@ def create(
         raise click.UsageError(
             msg("cli_volume.address_per_node", "--address: specify one for each node, as in n1=192.0.2.11")
         )
+    for address in by_node.values():
+        if fault := check_ip_address(address):
+            raise click.UsageError(fault)
+    disk_by_node = _parse_per_node_values("--disk", disks)
     request = VolumeRequest(
-        name, group, mount, fs, _parse_per_node_values("--disk", disks), size or 0, by_node, int(reconnect)
+        name, group, mount, fs, disk_by_node, size or 0, by_node, int(reconnect), allow_shared_network
     )
     run_with_client(lambda cluster: make(cluster, request, print_message))
 

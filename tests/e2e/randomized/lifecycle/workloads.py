@@ -266,7 +266,17 @@ class Volume(_Files):
 
     def prepare(self) -> None:
         self.cluster.hasys(
-            "volume", "create", "data", "-g", self.name, "--mount", self.path, "--disk", "/dev/vdb", timeout=300
+            "volume",
+            "create",
+            "data",
+            "-g",
+            self.name,
+            "--mount",
+            self.path,
+            "--disk",
+            "/dev/vdb",
+            "--allow-shared-network",
+            timeout=300,
         )
         active = self.cluster.machine(self.cluster.wait_running(self.name, timeout=300))
         active.run("sh", "-c", f"seq {INITIAL[0]} {INITIAL[-1]} >{self.path}/journal.initial && sync")

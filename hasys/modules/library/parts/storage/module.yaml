@@ -53,6 +53,20 @@ parameters:
       - <device>
       - <group>
     title: {en: DRBD resource name, ko: DRBD 리소스 이름}
+  - name: volume-network
+    type: choice
+    of: [private, shared]
+    default: private
+    when: {data: volume}
+    advanced: true
+    title: {en: "Network of a new DRBD volume", ko: "새 DRBD 볼륨의 네트워크"}
+    help:
+      en: |
+        private: DRBD is not encrypted, so it needs a network without clients and without a default route.
+        shared: if there is no such network, accept that other machines could read and change the data.
+      ko: |
+        private: DRBD는 암호화되지 않으므로 클라이언트와 기본 경로가 없는 네트워크가 필요합니다.
+        shared: 그런 네트워크가 없으면 다른 장비가 데이터를 읽고 바꿀 수 있다는 위험을 감수합니다.
 needs:
   - test: [test, -c, /dev/fuse]
     else: "/dev/fuse is missing: modprobe fuse"
