@@ -52,6 +52,130 @@ node has yet to commit. They come last, and have no name and no resource version
 Global___Consistency: _TypeAlias = Consistency  # noqa: Y015
 
 @_typing.final
+class ProbeAddressesRequest(_message.Message):
+    """Lists the addresses to ask a node's networks for."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class InterfacesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    NODE_FIELD_NUMBER: _builtins.int
+    INTERFACES_FIELD_NUMBER: _builtins.int
+    CONTROLS_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    """If empty, the node that receives the call."""
+    @_builtins.property
+    def interfaces(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The interface on which to ask, by address with prefix length. At most 5,000."""
+
+    @_builtins.property
+    def controls(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes' own addresses. A MAC address that answers for one of them is ignored."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        interfaces: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        controls: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["controls", b"controls", "interfaces", b"interfaces", "node", b"node"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProbeAddressesRequest: _TypeAlias = ProbeAddressesRequest  # noqa: Y015
+
+@_typing.final
+class ProbeAddressesResponse(_message.Message):
+    """Lists the requested addresses that are in use, without their prefix lengths."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class OwnEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class MacsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    OWN_FIELD_NUMBER: _builtins.int
+    MACS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def own(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The interface, for each address that the node has itself."""
+
+    @_builtins.property
+    def macs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The MAC address, for each address for which another machine answers."""
+
+    def __init__(
+        self,
+        *,
+        own: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        macs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["macs", b"macs", "own", b"own"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ProbeAddressesResponse: _TypeAlias = ProbeAddressesResponse  # noqa: Y015
+
+@_typing.final
 class ReadOfferRequest(_message.Message):
     """Requests parts of offered files: at most 1,000 parts, with 1 MiB in total."""
 

@@ -1330,6 +1330,11 @@ class NodesStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.ReadOfferRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.ReadOfferResponse.FromString,
                 _registered_method=True)
+        self.ProbeAddresses = channel.unary_unary(
+                '/hasys.v1.Nodes/ProbeAddresses',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ProbeAddressesRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ProbeAddressesResponse.FromString,
+                _registered_method=True)
 
 
 class NodesServicer:
@@ -1404,6 +1409,14 @@ class NodesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ProbeAddresses(self, request, context):
+        """Asks the machine's networks, by ARP and neighbor solicitation, who has some addresses. The leader calls it before it
+        stores a new virtual IP.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -1451,6 +1464,11 @@ def add_NodesServicer_to_server(servicer, server):
                     servicer.ReadOffer,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.ReadOfferRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.ReadOfferResponse.SerializeToString,
+            ),
+            'ProbeAddresses': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProbeAddresses,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ProbeAddressesRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ProbeAddressesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1698,6 +1716,33 @@ class Nodes:
             '/hasys.v1.Nodes/ReadOffer',
             hasys_dot_v1_dot_api__pb2.ReadOfferRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.ReadOfferResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProbeAddresses(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Nodes/ProbeAddresses',
+            hasys_dot_v1_dot_api__pb2.ProbeAddressesRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ProbeAddressesResponse.FromString,
             options,
             channel_credentials,
             insecure,

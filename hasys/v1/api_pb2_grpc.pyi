@@ -464,6 +464,10 @@ class NodesStub:
     """Returns parts of the files that this machine offers for the preparation of a Standby. Only a node that an
     administrator's offer names receives them, and only if it is connected directly to this machine.
     """
+    ProbeAddresses: _grpc.UnaryUnaryMultiCallable[_api_pb2.ProbeAddressesRequest, _api_pb2.ProbeAddressesResponse]
+    """Asks the machine's networks, by ARP and neighbor solicitation, who has some addresses. The leader calls it before it
+    stores a new virtual IP.
+    """
 
 @_typing.type_check_only
 class NodesAsyncStub(NodesStub):
@@ -497,6 +501,10 @@ class NodesAsyncStub(NodesStub):
     ReadOffer: _aio.UnaryUnaryMultiCallable[_api_pb2.ReadOfferRequest, _api_pb2.ReadOfferResponse]  # type: ignore[assignment]
     """Returns parts of the files that this machine offers for the preparation of a Standby. Only a node that an
     administrator's offer names receives them, and only if it is connected directly to this machine.
+    """
+    ProbeAddresses: _aio.UnaryUnaryMultiCallable[_api_pb2.ProbeAddressesRequest, _api_pb2.ProbeAddressesResponse]  # type: ignore[assignment]
+    """Asks the machine's networks, by ARP and neighbor solicitation, who has some addresses. The leader calls it before it
+    stores a new virtual IP.
     """
 
 class NodesServicer(metaclass=_abc_1.ABCMeta):
@@ -582,6 +590,16 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_api_pb2.ReadOfferResponse, _abc.Awaitable[_api_pb2.ReadOfferResponse]]:
         """Returns parts of the files that this machine offers for the preparation of a Standby. Only a node that an
         administrator's offer names receives them, and only if it is connected directly to this machine.
+        """
+
+    @_abc_1.abstractmethod
+    def ProbeAddresses(
+        self,
+        request: _api_pb2.ProbeAddressesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ProbeAddressesResponse, _abc.Awaitable[_api_pb2.ProbeAddressesResponse]]:
+        """Asks the machine's networks, by ARP and neighbor solicitation, who has some addresses. The leader calls it before it
+        stores a new virtual IP.
         """
 
 def add_NodesServicer_to_server(servicer: NodesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -46,7 +46,7 @@ from hasys.api.server.linearizable_reads import (
 )
 from hasys.api.server.local_observer import LocalObserver
 from hasys.api.server.lone_leader import require_connected_leader
-from hasys.api.server.node_diagnostics_service import NodesRouter, NodesService
+from hasys.api.server.node_diagnostics_service import NodesRouter, NodesService, is_on_network
 from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.status_service import StatusBuilder, StatusService
@@ -165,6 +165,7 @@ class ApiServer:
             (*service_methods(nodes, "Nodes"), *service_methods(self._tasks, "Tasks")),
         )
         self._nodes = NodesRouter(config, self.authenticate, self._auth_context, self._forwarder, node_methods)
+        resources.address_probes = self._nodes if is_on_network(config.me) else None
         self._router = _Router(
             self, map(self._authorizer.wrap_with_authorization, (*served, *extra_methods(writer))), self._nodes.handlers
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ipaddress
 import json
 import os
 import sys
@@ -42,6 +43,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 if sys.platform != "win32":
+    from hasys.api.server.address_probe import probe_addresses
     from hasys.api.server.ocf_agents import describe_agent
     from hasys.ocf.agents import list_agents
 
@@ -49,6 +51,10 @@ HELPER_COMMAND = (sys.executable, "-P", "-m", "hasys.node.diagnostics_helper")
 """The helper program that inspects the machine."""
 MAX_PATHS = 100
 """The maximum number of paths in one inventory request."""
+MAX_PROBED_ADDRESSES = 5_000
+"""The maximum number of addresses, and of controls, in one request for probes."""
+MAX_CONCURRENT_PROBES = 32
+"""The number of requests for probes that are served concurrently. Each mostly sleeps."""
 DEFAULT_LOG_LINES = 100
 """The number of log lines returned if the request does not specify one."""
 MAX_LOG_LINES = 100_000
@@ -83,6 +89,7 @@ class NodesService:
         # An OCF agent that hangs must not occupy the threads that the rest of the store uses.
         self._ocf_threads = ThreadPoolExecutor(MAX_CONCURRENT_HELPERS, "ocf-metadata")
         self._offer_threads = ThreadPoolExecutor(MAX_CONCURRENT_HELPERS, "offers")
+        self._probe_threads = ThreadPoolExecutor(MAX_CONCURRENT_PROBES, "address-probes")
 
     async def inventory(self, request: api.InventoryRequest, call: CallContext) -> api.InventoryResponse:
         """Return the machine's current inventory. Raise ``Refused`` if it cannot be collected in time."""
@@ -268,6 +275,29 @@ class NodesService:
         specs = (obj.group.spec for obj in self._machine.list("Group") if obj.group.spec.backup.secrets == name)
         return bool(name) and any(candidate.name == node for spec in specs for candidate in spec.nodes)
 
+    async def probe_addresses(
+        self, request: api.ProbeAddressesRequest, call: CallContext
+    ) -> api.ProbeAddressesResponse:
+        """Return the addresses that are in use on this machine or its networks. Raise ``Refused`` if it cannot ask."""
+        if call.caller.role != NODE:
+            call.caller.require_admin(msg("permission.probe_addresses", "probe addresses"))
+        if not _is_valid_probe_request(request):
+            raise Invalid(
+                (), msg("api.invalid_probe", "expected at most {maximum} IP addresses", maximum=MAX_PROBED_ADDRESSES)
+            )
+        if sys.platform == "win32" or not self._config.me.runs_groups:
+            raise Refused(
+                msg("api.probe_on_witness", "{node} is a witness, which probes no addresses", node=self._config.name)
+            )
+        if not is_on_network(self._config.me):
+            return api.ProbeAddressesResponse()
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._probe_threads, probe_addresses, request)
+        except OSError as error:
+            raise Refused(
+                msg("api.probe_failed", "{node} cannot probe addresses: {cause}", node=self._config.name, cause=error)
+            ) from None
+
     async def renew_certificate(
         self, request: api.RenewCertificateRequest, call: CallContext
     ) -> api.RenewCertificateResponse:
@@ -349,6 +379,21 @@ class NodesRouter:
 
     def set_members(self, members: Iterable[Member]) -> None:
         self._members = {m.name: m for m in members}
+
+    def serves(self, node: str) -> bool:
+        """Return whether the node has a store, and therefore this service."""
+        return node in self._members and self._members[node].has_store
+
+    async def probe_addresses(self, request: api.ProbeAddressesRequest) -> api.ProbeAddressesResponse:
+        """Call a node, which may be this one, under this member's identity. The caller sets the timeout."""
+        try:
+            async with self._open_channel_to_node(request.node) as channel:
+                call = channel.unary_unary("/hasys.v1.Nodes/ProbeAddresses", None, None)
+                return api.ProbeAddressesResponse.FromString(await call(request.SerializeToString()))
+        except grpc.aio.AioRpcError as e:
+            if e.code() is grpc.StatusCode.UNIMPLEMENTED:  # An upgrade in progress must not block every new address.
+                return api.ProbeAddressesResponse()
+            raise _forwarding_error(request.node, e) from None
 
     def _unary_handler(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
         serve = method.serve
@@ -436,6 +481,20 @@ def requested_monitor(request: api.TryMonitorRequest) -> pb.Object:
     """Return the Monitor object that the request describes."""
     metadata = pb.Metadata(name=request.name, group=request.group)
     return pb.Object(monitor=pb.Monitor(metadata=metadata, spec=request.spec))
+
+
+def is_on_network(member: Member) -> bool:
+    """Return False for a member on loopback, whose cluster is a trial on one machine and must send nothing from it."""
+    return not all(ipaddress.ip_address(address).is_loopback for address in member.addresses)
+
+
+def _is_valid_probe_request(request: api.ProbeAddressesRequest) -> bool:
+    if max(len(request.interfaces), len(request.controls)) > MAX_PROBED_ADDRESSES:
+        return False
+    try:
+        return all(map(ipaddress.ip_interface, request.interfaces)) and all(map(ipaddress.ip_address, request.controls))
+    except ValueError:
+        return False
 
 
 def _parse_request(method: RpcMethod, raw: bytes) -> Any:

@@ -165,6 +165,7 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ),
     ("Nodes/GetCa", ""): _admin_rule(msg("permission.read_ca", "query the CA key")),
     ("Nodes/ReadOffer", ""): _admin_rule(msg("permission.read_offer", "read offered files"), NodeAccess.YES),
+    ("Nodes/ProbeAddresses", ""): _admin_rule(msg("permission.probe_addresses", "probe addresses"), NodeAccess.YES),
     ("Tasks/Submit", ""): _admin_rule(msg("permission.run_commands", "run commands")),
     ("Tasks/Submit", AWAITING_APPROVAL): _REQUEST_TASK,
     ("Tasks/Get", ""): _REQUEST_TASK,

@@ -21,7 +21,13 @@ from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_
 from hasys.api.schema.resource_claims import exclude_blocked_objects, find_blocking_resources, find_replaced
 from hasys.api.schema.resource_versions import is_in_lower_range
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.address_conflicts import check_address_conflicts, infer_interfaces, nodes_missing_interface_report
+from hasys.api.server.address_conflicts import (
+    AddressProbes,
+    NewAddressCheck,
+    check_address_conflicts,
+    infer_interfaces,
+    nodes_missing_interface_report,
+)
 from hasys.api.server.adoption_locks import require_changeable
 from hasys.api.server.agent_reports import MAX_AGE_SECONDS, ReportContext, plan_report_mutations
 from hasys.api.server.call_context import CallContext, CommandWriter, committed_version_or_raise
@@ -41,7 +47,7 @@ from hasys.lease.policy_change import PolicyRecord
 from hasys.model import cluster_level, compat
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Conflict, HasysError, NotFound
+from hasys.model.errors import Conflict, HasysError, NotFound, Unavailable
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import Timing
 from hasys.store import cluster_policy, last_node
@@ -58,6 +64,8 @@ MAX_APPLY_OBJECTS = 5_000
 """The maximum number of objects in one apply request."""
 REPORT_WAIT_SECONDS = 3.5
 """The time within which every healthy node has reported its interfaces to a new leader."""
+PROBE_WAIT_SECONDS = 3.5
+"""The time for which the nodes' address probes are waited for. It leaves room within a client's default timeout."""
 MAX_CONFLICT_ATTEMPTS = 5
 """How often a write is attempted if the state keeps changing between the read and the commit."""
 _ResponseT = TypeVar("_ResponseT")
@@ -96,6 +104,8 @@ class ResourcesService:
         self._delays = DelayEstimator(time.monotonic)
         self.find_observer: Callable[[], LocalObserver | None] = lambda: None
         """Returns the source of this node's uncommitted events, or None on the leader."""
+        self.address_probes: AddressProbes | None = None
+        """Asks the nodes' networks for new addresses. None if the cluster is on no network."""
 
     @property
     def _policy(self) -> PolicyRecord:
@@ -228,7 +238,7 @@ class ResourcesService:
             await self._metrics.wait_for_reports(unreported, REPORT_WAIT_SECONDS)
         if faults := list(infer_interfaces(request.objects, self._machine, self._metrics)):
             raise Invalid(faults)
-        response, mutations = self._plan_apply(request)
+        response, mutations = await self._plan_apply_with_free_addresses(request)
         writes = add_ttl_change(mutations, request.objects, self._machine, self._policy, self._initial_timing)
         if request.dry_run or not writes:
             response.resource_version = self._machine.revision
@@ -257,6 +267,21 @@ class ResourcesService:
             created = current is not None and unwrap(current).metadata.uid.startswith(f"{version:x}-")
             response.results.add(key=ref.key(), action="created" if created else "configured")
         return response
+
+    async def _plan_apply_with_free_addresses(
+        self, request: api_pb2.ApplyRequest
+    ) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
+        """Plan the request, and raise ``Invalid`` if another machine has one of its new addresses."""
+        plan, probes = self._plan_apply(request), self.address_probes
+        check = probes and NewAddressCheck(request.objects, self._machine, self._metrics, probes)
+        if not check or not check.is_needed:
+            return plan
+        absent = [ref for ref in map(ref_of, request.objects) if self._machine.get(ref) is None]
+        if faults := await check.run(PROBE_WAIT_SECONDS):
+            raise Invalid(faults)
+        if any(self._machine.get(ref) is not None for ref in absent):  # The permissions were checked for a creation.
+            raise Unavailable(msg("api.created_meanwhile", "another request has just created an object: try again"))
+        return self._plan_apply(request)
 
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
 
-from hasys.lab.cluster import address_manifest, group_manifest, group_of
+from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest, group_of
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.messages import english
 
@@ -26,10 +24,20 @@ def test_status_and_apply_explain_address_misconfiguration() -> None:
         cluster.wait_ready(60)
 
         manifest = group_manifest() + address_manifest(CONFLICTING_ADDRESS)
-        command = cluster.machine("n1").command(*cluster.command("apply", "--wait", "-f", "-"))
-        result = subprocess.run(command, input=manifest, capture_output=True, text=True, check=False, timeout=90)
-        assert result.returncode == 1
-        assert printer.mac() in result.stderr
+        cluster.machine("n2").run("ip", "addr", "add", "10.77.0.102/24", "dev", "eth0")
+        for address, owner in (
+            (CONFLICTING_ADDRESS, printer.mac()),
+            (f"{printer.address6()}/64", printer.mac()),
+            ("10.77.0.102/24", "n2"),
+        ):
+            with pytest.raises(CommandFailed, match=f"spec.address: .*{owner}"):
+                cluster.apply(group_manifest() + address_manifest(address))
+        assert not cluster.status().get("groups")
+        printer.run("ip", "addr", "del", CONFLICTING_ADDRESS, "dev", "eth0")
+        cluster.apply(manifest)
+        cluster.wait_running("web", timeout=30)
+
+        printer.run("ip", "addr", "add", CONFLICTING_ADDRESS, "dev", "eth0")
         status = cluster.wait(lambda s: group_of(s, "web")["phase"] == "Degraded", 30, "the conflict in status")
         assert printer.mac() in group_of(status, "web")["reason"]
         printer.run("ip", "addr", "del", CONFLICTING_ADDRESS, "dev", "eth0")

@@ -7,6 +7,7 @@ import os
 import select
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -152,3 +153,15 @@ async def test_try_monitor_runs_stored_or_given_spec_on_named_node(cluster: Clus
         await admin.try_monitor("n2", "web", "answers")
     with pytest.raises(Invalid, match=r"spec\.tcp\.port"):
         await admin.try_monitor("n3", "web", "new", mpb.MonitorSpec(tcp=mpb.TcpMonitor()))
+
+
+async def test_members_on_loopback_send_no_probes(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node_diagnostics_service, "probe_addresses", probe := Mock())
+    client = await cluster.client()
+    await client.apply([group(), vip()])
+    request = api.ProbeAddressesRequest(node="n2", interfaces={"192.0.2.50/24": "eth0"})
+    await client.call("/hasys.v1.Nodes/ProbeAddresses", request, api.ProbeAddressesResponse, 20.0)
+    probe.assert_not_called()
+    request.interfaces["printer"] = "eth0"
+    with pytest.raises(Invalid, match=pattern("api.invalid_probe")):
+        await client.call("/hasys.v1.Nodes/ProbeAddresses", request, api.ProbeAddressesResponse, 20.0)
