@@ -31,7 +31,6 @@ from hasys.workflows.group_settings import address_edits as edits
 from hasys.workflows.group_settings.address_edits import Objects
 from hasys.workflows.group_settings.address_usage import find_bound_programs, find_files
 from hasys.workflows.group_settings.fields import NO_RESTART, describe_disruptions, describe_restart, store_objects
-from hasys.workflows.installation.modules import address_conflict_checks, check_requirements
 from hasys.workflows.installation.upgrade import directory_paths, fetch_stored_group
 from hasys.workflows.node_calls import reachable_servers
 from hasys.workflows.operations import run_operation_or_raise
@@ -139,8 +138,6 @@ async def plan_change(cluster: Client, ref: Ref, text: str, timeout: float) -> A
     if new == old:
         plan.effects.append(msg("config.effect_same_address", "The address may be unreachable for a moment."))
         return plan
-    if not is_added:
-        await check_requirements(cluster, nodes, address_conflict_checks([new]))
     for node in nodes:
         directories = sorted(directory_paths(objects.values())) if node in active else []
         if files := await find_files(cluster, node, old, directories):

@@ -14,7 +14,6 @@ from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.installation.modules import address_conflict_checks, check_requirements
 from hasys.workflows.installation.upgrade import OBJECTS_KEY, SITE_ADDRESS_KEY, format_object_list
 from hasys.workflows.manager_protection import find_manager_group
 from hasys.workflows.membership.group_nodes import (
@@ -72,8 +71,6 @@ async def plan_site(
                 address=", ".join(unmatched),
             )
         )
-    if address is not None:
-        await check_requirements(client, [name], address_conflict_checks([str(address.ip)]))
     return node
 
 

@@ -36,10 +36,9 @@ from hasys.util.backup_secrets import is_database_config
 from hasys.util.files import nearest_existing
 from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.group_settings.layout import Layout, group_ref
-from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.membership.group_nodes import query_interfaces
 from hasys.workflows.node_calls import reachable_servers
-from hasys.workflows.node_selection import check_server_requirements, eligible_nodes
+from hasys.workflows.node_selection import eligible_nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -274,8 +273,6 @@ async def _check_cluster(cluster: Client, plan: Plan) -> None:
         objects |= stages.build_stage(plan.objects, source.name, stages.SERVICE, groups)
     try:
         await check_manifests(cluster, Manifests(list(objects.values())))
-        checks = address_conflict_checks(spec.address.partition("/")[0] for spec in list_addresses(objects).values())
-        await check_server_requirements(cluster, plan.nodes[:1], checks, READY_TIMEOUT_SECONDS)
     except Refused as error:
         plan.obstacles.append(str(error))
         return
