@@ -81,6 +81,7 @@ class WatchedCluster:
         self._members_changed = asyncio.Event()
         self._objects_loaded = asyncio.Event()
         self._on_events = on_events
+        self.on_groups: Sequence[GroupsListener] = ()
         self._clock = clock
         self._on_change = on_change
 
@@ -209,8 +210,11 @@ class WatchedCluster:
             first = False
             self.state.supports_users = ACCESS_KIND in kinds
             events = self.state.apply_object_changes(response.changes, response.resource_version)
-            if any(change.type == api.WatchResponse.SYNCED for change in response.changes):
+            if is_synced := any(change.type == api.WatchResponse.SYNCED for change in response.changes):
                 self._objects_loaded.set()
+            has_groups = is_synced or any(change.object.HasField("group") for change in response.changes)
+            for listener in self.on_groups if has_groups and self._objects_loaded.is_set() else ():
+                await listener(self)
             await self._announce(events)
 
     async def _on_listed_events(self, listed: Iterable[objects.Object]) -> None:
@@ -256,6 +260,7 @@ class WatchedCluster:
 
 
 EventListener = Callable[[WatchedCluster, list[objects.Event]], Awaitable[None]]
+GroupsListener = Callable[[WatchedCluster], Awaitable[None]]
 
 
 class ClusterRegistry:
@@ -273,6 +278,8 @@ class ClusterRegistry:
         self._listeners: set[asyncio.Event] = set()
         self.on_follow: Callable[[WatchedCluster], None] = lambda cluster: None
         """Called for each cluster before its first status arrives."""
+        self.on_groups: list[GroupsListener] = []
+        """Called when a cluster's groups are completely known and may have changed, before the events of the change."""
         self.on_events: list[EventListener] = []
         """The listeners for cluster events.
 
@@ -331,6 +338,7 @@ class ClusterRegistry:
     def follow_cluster(self, directory: Path) -> WatchedCluster:
         """Start following the cluster in ``directory``. Raises ``ConfigRefused``."""
         cluster = WatchedCluster(directory, self._clock, self.notify_change, self.on_events)
+        cluster.on_groups = self.on_groups
         self.on_follow(cluster)
         self._clusters[cluster.id] = cluster
         self._tasks[cluster.id] = asyncio.get_running_loop().create_task(cluster.follow(), name=f"cluster {cluster.id}")

@@ -241,6 +241,11 @@ class ClusterState:
     def has_objects(self) -> bool:
         return bool(self._objects)
 
+    def label_of_groups(self, key: str) -> dict[str, str]:
+        """Return the value of a label, which may be empty, for every stored group."""
+        groups = (obj.group.metadata for ref, obj in self._objects.items() if ref.kind == "Group")
+        return {metadata.name: metadata.labels.get(key, "") for metadata in groups}
+
     def clear_objects(self) -> None:
         """Drop all objects. A restarted watch delivers the existing ones again."""
         self._objects.clear()

@@ -37,6 +37,7 @@ from hasys.manager.history.recorder import EventRecorder
 from hasys.manager.history.retention_period_setting import RetentionPolicy
 from hasys.manager.listener import listen
 from hasys.manager.live_updates import visible_groups_predicate
+from hasys.manager.notifications.business_group_references import BusinessGroupReferences
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.state import NotificationState
@@ -113,6 +114,8 @@ class Manager:
         self.dispatcher = Dispatcher(self._notifications, self.clusters)
         self.dispatcher.history = self._recorder
         self.clusters.on_events += [self.dispatcher.on_events, self._recorder.on_events]
+        self._references = BusinessGroupReferences(database, self._notifications, self.clusters, self.accounts.audit)
+        self.clusters.on_groups.append(self._references.on_groups)
         coordinator = SenderCoordinator(MANAGER_SENDER, self.dispatcher, self.clusters, time.monotonic)
         self._acknowledgements = AcknowledgementStore(database, self.clusters, time.time)
         self._demo = Demo(descriptors["demo"], self.clusters.notify_change) if "demo" in descriptors else None
@@ -199,6 +202,7 @@ class Manager:
         """Load the stored state, and run the background tasks and ``extra_tasks`` for the duration of the context."""
         await self.sessions.load()
         await self._notifications.load()
+        await self._references.load()
         await self._outages.load_checkpoints()
         await self._acknowledgements.load()
         await (

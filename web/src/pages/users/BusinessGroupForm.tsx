@@ -3,14 +3,12 @@ import { MultiSelect, TextInput } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { useState } from 'react'
 import { rpc } from '../../api/client'
-import { Notifications } from '../../generated/hasys/manager/v1/manager_pb'
 import { Resources } from '../../generated/hasys/v1/api_pb'
 import { MetadataSchema, type Object$, ObjectSchema } from '../../generated/hasys/v1/objects_pb'
 import { useI18n } from '../../i18n/format'
 import { parseBusinessLabel } from '../../state/businessGroups'
 import { isWithin, renamePaths, toAccess, toGrant } from '../../state/grants'
 import { BUSINESS_GROUP_LABEL } from '../../state/health'
-import { useSnapshot } from '../../state/liveStore'
 import { FormFooter } from './FormFooter'
 import { type ClusterRights, wrapAccess } from './useClusterRights'
 import { useGrantText } from './useGrantText'
@@ -25,7 +23,6 @@ interface BusinessGroupFormProps {
 /** Create or rename a business group, and choose its groups. */
 export function BusinessGroupForm({ rights, path, onClose }: BusinessGroupFormProps) {
   const { t } = useI18n()
-  const hasOtherClusters = useSnapshot().clusters.size > 1
   const [input, setInput] = useState(path)
   const [initialMembers] = useState(
     rights.groups.filter(({ paths }) => paths.includes(path)).map(({ value }) => value),
@@ -40,12 +37,9 @@ export function BusinessGroupForm({ rights, path, onClose }: BusinessGroupFormPr
         const renamed = renamePaths(isRemoved ? paths.filter((other) => other !== path) : paths, path, name)
         return members.includes(group) && !renamed.includes(name) ? [...renamed, name] : renamed
       })
-      const saved = await rights.save(
-        [...groups, ...renameInRoles(rights, path, name)],
-        t('roles.businessTask', { name }),
-      )
-      if (saved && path && name !== path) await renameInRules(path, name, hasOtherClusters)
-      return saved
+      // The roles change in the same request. The manager itself makes the notification rules follow.
+      const roles = await renameInRoles(rights, path, name)
+      return rights.save([...groups, ...roles], t('roles.businessTask', { name }))
     },
     onSuccess: (saved) => saved && onClose(),
   })
@@ -155,25 +149,15 @@ async function relabelGroups(
   })
 }
 
-function renameInRoles({ accesses }: ClusterRights, from: string, to: string): Object$[] {
-  return accesses.flatMap((stored) => {
+/** Read the roles, and return those that the new name changes. One may have been granted a moment ago. */
+async function renameInRoles({ cluster }: ClusterRights, from: string, to: string): Promise<Object$[]> {
+  const { objects } = await rpc(Resources.method.list, { kind: 'Access' }, cluster.id)
+  return objects.flatMap(({ kind }) => {
+    if (kind.case !== 'access') return []
+    const stored = kind.value
     const grant = toGrant(stored)
     const businessGroups = renamePaths(grant.businessGroups, from, to)
     if (businessGroups.join() === grant.businessGroups.join()) return []
     return [wrapAccess(toAccess({ ...grant, businessGroups }, stored))]
   })
-}
-
-/** Keep the notification rules of a renamed business group in effect. Other clusters may still use the old name. */
-async function renameInRules(from: string, to: string, keepOldName: boolean): Promise<void> {
-  const prefix = `${BUSINESS_GROUP_LABEL}=`
-  for (const rule of (await rpc(Notifications.method.get, {})).rules) {
-    const labels = rule.labels.flatMap((label) => {
-      const paths = label.startsWith(prefix) ? parseBusinessLabel(label.slice(prefix.length)) : []
-      if (!paths.some((path) => isWithin(path, from))) return [label]
-      return [...(keepOldName ? [label] : []), prefix + renamePaths(paths, from, to).join(', ')]
-    })
-    if (labels.join() !== rule.labels.join())
-      await rpc(Notifications.method.putRule, { ...rule, labels: [...new Set(labels)] })
-  }
 }
