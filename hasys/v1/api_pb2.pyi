@@ -873,12 +873,17 @@ class ApplyRequest(_message.Message):
     DRY_RUN_FIELD_NUMBER: _builtins.int
     PRUNE_FIELD_NUMBER: _builtins.int
     IN_STEPS_FIELD_NUMBER: _builtins.int
+    CREATE_ONLY_FIELD_NUMBER: _builtins.int
     dry_run: _builtins.bool
     prune: _builtins.bool
     """Remove the resources of the named groups that the input does not list."""
     in_steps: _builtins.bool
     """Store the objects that can be stored now and report the others as "waiting". The client sends the request again
     when the wait is over.
+    """
+    create_only: _builtins.bool
+    """Refuse the request if one of its groups exists, or if it would change another object that exists. A leader of
+    version 0.6 ignores this field.
     """
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Object]: ...
@@ -889,10 +894,11 @@ class ApplyRequest(_message.Message):
         dry_run: _builtins.bool = ...,
         prune: _builtins.bool = ...,
         in_steps: _builtins.bool = ...,
+        create_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dry_run", b"dry_run", "in_steps", b"in_steps", "objects", b"objects", "prune", b"prune"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["create_only", b"create_only", "dry_run", b"dry_run", "in_steps", b"in_steps", "objects", b"objects", "prune", b"prune"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

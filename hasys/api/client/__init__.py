@@ -77,15 +77,17 @@ class Client(ServerPool):
         dry_run: bool = False,
         prune: bool = False,
         in_steps: bool = False,
+        create_only: bool = False,
         timeout: float = TIMEOUT,
     ) -> api_pb2.ApplyResponse:
         """Create or update the objects atomically.
 
         Raise ``hasys.api.schema.errors.Invalid`` with the faults if any object is invalid. With ``in_steps``, objects
         that need something that another group must release first are skipped and reported as ``waiting``. Send the same
-        request again in that case.
+        request again in that case. With ``create_only``, a name that exists is a fault.
         """
         request = api_pb2.ApplyRequest(objects=objects, dry_run=dry_run, prune=prune, in_steps=in_steps)
+        request.create_only = create_only
         return await self.call(
             "/hasys.v1.Resources/Apply", request, api_pb2.ApplyResponse, timeout, changes=not dry_run
         )

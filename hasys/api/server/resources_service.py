@@ -286,8 +286,9 @@ class ResourcesService:
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
         level = self._machine.cluster_level
+        faults = self._check_creates_only(request.objects) if request.create_only else []
         # Nobody should be advised to stop a farm for a setting that would then be refused.
-        faults = _check_level([obj for obj in request.objects if obj.group.spec.farm.sticky_ports], level)
+        faults = faults or _check_level([obj for obj in request.objects if obj.group.spec.farm.sticky_ports], level)
         faults = faults or check_objects(request.objects, self._machine, removed=frozenset(pruned))
         faults = faults or [fault for ref in pruned for fault in check_no_restore(ref, self._machine)]
         faults = faults or list(last_node.check_objects(request.objects, self._machine, self._policy))
@@ -326,6 +327,7 @@ class ResourcesService:
         for obj in objects:
             ref = ref_of(obj)
             action, mutation = self._plan_put(ref, obj)
+            mutation.expect_absent = request.create_only and action == "created"
             response.results.add(key=ref.key(), action=action)
             if action != "unchanged":
                 mutations.append(mutation)
@@ -347,6 +349,17 @@ class ResourcesService:
                 other = waiting.get(ref)
                 response.results.add(key=ref.key(), action="waiting", waits_for=other.key() if other else None)
         return response, mutations
+
+    def _check_creates_only(self, objects: Sequence[pb.Object]) -> Sequence[Fault]:
+        """An equal object may exist, such as the Fencing of an import. An equal group is someone else's service."""
+        taken = [
+            ref_of(obj)
+            for obj in objects
+            if obj.WhichOneof("kind") and (old := self._machine.get(ref_of(obj))) is not None
+            if obj.HasField("group") or not has_same_spec(old, obj)
+        ]
+        message = msg("validation.name_exists", "this name exists: choose another name, or edit the existing object")
+        return [Fault(ref, "metadata.name", message) for ref in taken if Ref("Group", "", ref.group) not in taken]
 
     def _plan_put(self, ref: Ref, obj: pb.Object) -> tuple[str, store_pb2.Mutation]:
         """Return the action to report, such as ``created``, and the store mutation for one applied object.

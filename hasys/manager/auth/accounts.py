@@ -297,10 +297,11 @@ class AccountStore:
             raise NotFound(msg("account.not_found", "user {user!r} does not exist", user=name[:_MAX_NAME_LENGTH]))
         return user
 
-    async def put(self, user: User) -> None:
+    async def put(self, user: User, *, create_only: bool = False) -> None:
         """Create an account, or update its ``administrator`` and ``locked`` flags.
 
-        Raises ``Refused`` for an invalid name, and ``Conflict`` if no usable administrator would remain.
+        Raises ``Refused`` for an invalid name, and ``Conflict`` if no usable administrator would remain, or if the
+        account exists despite ``create_only``.
         """
         check_name(user.name)
         flags = {"administrator": user.administrator, "locked": user.locked}
@@ -309,6 +310,10 @@ class AccountStore:
             where = USERS.c.name == user.name
             if connection.execute(sa.update(USERS).where(where).values(**flags)).rowcount == 0:
                 connection.execute(sa.insert(USERS).values(name=user.name, **flags))
+            elif create_only:
+                raise Conflict(
+                    msg("account.exists", "user {user!r} already exists; choose another name", user=user.name)
+                )
             _require_local_admin_exists(connection)
 
         await self._database.transact(write)

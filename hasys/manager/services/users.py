@@ -63,7 +63,7 @@ class People:
         name = normalize_name(request.name)
         old = next((user for user in await self._accounts.list_users() if user.name == name), None)
         new = User(name, request.administrator, request.locked)
-        await self._accounts.put(new)
+        await self._accounts.put(new, create_only=request.create_only)
         if new.locked:
             await self._sessions.revoke(name)
         if action := join_texts("; ", _describe_account_changes(old, new)):

@@ -900,6 +900,7 @@ class Person(_message.Message):
     LOCKED_FIELD_NUMBER: _builtins.int
     SEEN_FIELD_NUMBER: _builtins.int
     SECOND_FACTOR_FIELD_NUMBER: _builtins.int
+    CREATE_ONLY_FIELD_NUMBER: _builtins.int
     INVITED_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
     STANDINGS_FIELD_NUMBER: _builtins.int
@@ -909,6 +910,8 @@ class Person(_message.Message):
     """The user may not log in."""
     second_factor: _builtins.bool
     """In responses: the user has a second factor."""
+    create_only: _builtins.bool
+    """In requests: refuse if the user exists."""
     invited: _builtins.bool
     """The user has no password yet."""
     @_builtins.property
@@ -929,13 +932,14 @@ class Person(_message.Message):
         locked: _builtins.bool = ...,
         seen: _timestamp_pb2.Timestamp | None = ...,
         second_factor: _builtins.bool = ...,
+        create_only: _builtins.bool = ...,
         invited: _builtins.bool = ...,
         groups: _abc.Iterable[_builtins.str] | None = ...,
         standings: _abc.Iterable[Global___Standing] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["seen", b"seen"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["administrator", b"administrator", "groups", b"groups", "invited", b"invited", "locked", b"locked", "name", b"name", "second_factor", b"second_factor", "seen", b"seen", "standings", b"standings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["administrator", b"administrator", "create_only", b"create_only", "groups", b"groups", "invited", b"invited", "locked", b"locked", "name", b"name", "second_factor", b"second_factor", "seen", b"seen", "standings", b"standings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

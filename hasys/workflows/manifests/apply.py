@@ -22,7 +22,13 @@ _MAX_CONFLICTS = 4
 
 
 async def apply_manifests(
-    cluster: Client, manifests: Manifests, timeout: float, *, dry_run: bool = False, prune: bool = False
+    cluster: Client,
+    manifests: Manifests,
+    timeout: float,
+    *,
+    dry_run: bool = False,
+    prune: bool = False,
+    create_only: bool = False,
 ) -> AsyncIterator[tuple[Ref, str]]:
     """Send the manifests and yield each object's action: ``created``, ``configured``, ``unchanged`` or ``pruned``.
 
@@ -32,7 +38,9 @@ async def apply_manifests(
     reported: set[Ref] = set()
     while True:
         try:
-            response = await cluster.apply(manifests.objects, dry_run=dry_run, prune=prune, in_steps=True)
+            response = await cluster.apply(
+                manifests.objects, dry_run=dry_run, prune=prune, in_steps=True, create_only=create_only and not reported
+            )
         except Invalid as error:
             raise Refused(_format_validation_errors(error, manifests)) from error
         for result in response.results:
@@ -138,7 +146,9 @@ async def apply_if_unchanged(
     for attempt in range(1, _MAX_CONFLICTS + 1):
         await _pin_to_base(cluster, manifests.objects, base)
         try:
-            async for result in apply_manifests(cluster, manifests, timeout, dry_run=dry_run, prune=prune):
+            async for result in apply_manifests(
+                cluster, manifests, timeout, dry_run=dry_run, prune=prune, create_only=not base
+            ):
                 yield result
             break
         except Conflict:  # The next comparison shows whether more than a status has changed.

@@ -203,6 +203,29 @@ async def test_prune_removes_unlisted_resources_of_applied_groups_only(cluster: 
     assert (await client.get("VirtualIP", "c", "db")).virtual_ip.metadata.name == "c"
 
 
+async def test_creating_never_changes_an_existing_object(cluster: Cluster) -> None:
+    client, erp = await cluster.client(), [group("erp"), vip("ip", "erp")]
+    await client.apply(erp, create_only=True)
+    revision, changed = cluster.machine.revision, vip("ip", "erp")
+    changed.virtual_ip.spec.disable_tickle_acks = True
+    for objects, name in (
+        ([group("erp"), changed], "Group/erp"),
+        ([*erp, vip("second", "erp", "10.77.0.101/24")], "Group/erp"),
+        ([group("mes"), changed], "VirtualIP/ip"),
+    ):
+        with pytest.raises(Invalid) as refusal:
+            await client.apply(objects, create_only=True)
+        assert list(map(str, refusal.value.faults)) == [f"{name}: metadata.name: {english('validation.name_exists')}"]
+    assert cluster.machine.revision == revision
+
+
+async def test_only_one_of_several_concurrent_creations_succeeds(cluster: Cluster) -> None:
+    client = await cluster.client()
+    requests = (client.apply([group("erp", node)], create_only=True) for node in ("n1", "n2", "n3") * 3)
+    results = await asyncio.gather(*requests, return_exceptions=True)
+    assert len([result for result in results if not isinstance(result, Invalid | Conflict)]) == 1
+
+
 async def test_stale_resource_version_is_a_conflict(cluster: Cluster) -> None:
     client = await cluster.client()
     await client.apply([group("web")])

@@ -121,6 +121,14 @@ async def test_cluster_rpcs_are_not_forwarded_without_session_and_csrf_token(man
         assert (await lee.call(f"clusters/demo/{path}"))[0] == 401, path
 
 
+async def test_adding_a_user_never_changes_an_existing_one(manager: Manager, app: Any) -> None:
+    kim, path = Browser(app), f"{PACKAGE}.People/Put"
+    await kim.login("kim")
+    assert (await kim.call(path, name="park", createOnly=True))[0] == 200
+    assert (await kim.call(path, name="park", administrator=True, createOnly=True))[0] == 409
+    assert [user.name for user in await manager.accounts.list_users() if user.administrator] == ["kim"]
+
+
 async def test_locked_user_is_logged_out_immediately(manager: Manager, app: Any) -> None:
     kim, lee = Browser(app), Browser(app)
     await kim.login("kim")

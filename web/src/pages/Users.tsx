@@ -162,7 +162,7 @@ function AddUserForm({
       className="stack"
       onSubmit={async (event) => {
         event.preventDefault()
-        if (await run(() => rpc(PeopleService.method.put, { name, administrator })))
+        if (await run(() => rpc(PeopleService.method.put, { name, administrator, createOnly: true })))
           await run(() => onAdded(name))
       }}
     >
