@@ -103,7 +103,8 @@ class BusinessGroupReferences:
         self._labels: dict[str, Labels] = {}
 
     async def load(self) -> None:
-        self._labels = json.loads(await self._database.transact(lambda link: read_setting(link, _SETTING)) or "{}")
+        stored = await self._database.transact(lambda link: read_setting(link, _SETTING))
+        self._labels = json.loads(stored or "{}")
 
     async def on_groups(self, cluster: WatchedCluster) -> None:
         """Call this when all groups of the cluster are known, before its events are matched against the rules."""
