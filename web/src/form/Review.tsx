@@ -14,7 +14,7 @@ import { pickTaskNode, useTasks } from '../state/tasks'
 import { Changes } from './Changes'
 import { buildSaveTask, type Draft, EditConflictError, saveDraft, serializeManifests } from './draft'
 import { createFault, type Faults, type FormFault, indexFaults, useFaultTexts } from './faults'
-import { MissingDirectories } from './MissingDirectories'
+import { findMissingDirectories, MissingDirectories, type NodeDirectory } from './MissingDirectories'
 import { type AgentCheck, type AgentUse, checkAgents, listNewAgentUses } from './ocf'
 import { checkPrograms, listNewPrograms, type ProgramCheck, type ProgramUse } from './programs'
 import classes from './Review.module.css'
@@ -26,6 +26,7 @@ interface ValidationResult {
   /** Absent if the changes name no new program. With an approval, the task checks the programs instead. */
   programs?: ProgramCheck
   agents: AgentCheck
+  missingDirectories: readonly NodeDirectory[]
 }
 
 class ValidationError extends Error {
@@ -49,13 +50,15 @@ async function validate(draft: Draft, localFaults: readonly FormFault[]): Promis
     parsed.objects,
   )
   if (agents.faults.length) throw new ValidationError(agents.faults)
-  return { objects: parsed.objects, yaml: parsed.yaml, needsApproval, programs, agents }
+  const missingDirectories = await findMissingDirectories(draft)
+  return { objects: parsed.objects, yaml: parsed.yaml, needsApproval, programs, agents, missingDirectories }
 }
 
 /** Return whether this user may save the objects. Throw `ValidationError` if the cluster finds errors. */
 async function isAllowed(draft: Draft, objects: Object$[]): Promise<boolean> {
   try {
-    await rpc(Resources.method.apply, { objects, dryRun: true, prune: !draft.isNew }, draft.cluster)
+    const request = { objects, dryRun: true, prune: !draft.isNew, createOnly: draft.isNew }
+    await rpc(Resources.method.apply, request, draft.cluster)
     return true
   } catch (error) {
     const faults = error instanceof ApiError ? (error.refusal?.faults?.faults ?? []) : []
@@ -166,7 +169,11 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
         {result && (
           <div className="stack">
             <Changes changes={changes} active={active} />
-            <MissingDirectories draft={draft} />
+            <MissingDirectories
+              cluster={draft.cluster}
+              missing={result.missingDirectories}
+              onChange={() => validation.mutate()}
+            />
             {missing.length > 0 && (
               <Alert color="red" role="alert" title={t('review.programsMissing')}>
                 {missing.map(describeFault).map((line) => (
@@ -211,7 +218,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
               ) : (
                 <Button
                   loading={saveMutation.isPending}
-                  disabled={missing.length > 0 && !ignoresPrograms}
+                  disabled={result.missingDirectories.length > 0 || (missing.length > 0 && !ignoresPrograms)}
                   onClick={() => saveMutation.mutate(result)}
                   data-autofocus
                 >

@@ -1,11 +1,12 @@
 // A draft holds the user's unsaved changes together with the objects that the cluster has stored.
 import { useQuery, useQueryClient } from '@tanstack/react-query'
-import { useCallback, useMemo, useState } from 'react'
+import { useMemo } from 'react'
 import { ApiError, rpc } from '../api/client'
 import { Manifests } from '../generated/hasys/manager/v1/manager_pb'
 import { type ApplyResponse, Resources } from '../generated/hasys/v1/api_pb'
 import type { Object$ } from '../generated/hasys/v1/objects_pb'
 import { type Change, diffManifests, getManifestKey, type Manifest } from './manifests'
+import { useUnsavedEdits } from './unsavedEdits'
 
 const MAX_ATTEMPTS = 4
 
@@ -39,12 +40,12 @@ export interface Draft {
   readonly cluster: string
   /** Empty for the cluster-wide settings, and if `isNew` is set. */
   readonly group: string
-  /** The stored objects at the time the page was opened, or undefined while they are loading. */
+  /** The stored objects at the time the editing began, or undefined while they are loading. */
   readonly original?: readonly Manifest[]
   readonly items: readonly Manifest[]
   readonly changes: readonly Change[]
   readonly error: string
-  /** True for groups that do not exist yet. Saving then checks for no conflicts and prunes nothing. */
+  /** True for groups that do not exist yet. The cluster then refuses to change any object that exists. */
   readonly isNew?: boolean
   set(items: readonly Manifest[]): void
   /** Add or replace one object. `previous` identifies the object if its name has changed. */
@@ -65,17 +66,13 @@ export function useDraft(cluster: string, group: string): Draft {
     meta: { keepOnLanguageChange: true },
     gcTime: 0,
   })
-  const [{ past, future }, setHistory] = useState<{ past: UndoStack; future: UndoStack }>({
-    past: [],
-    future: [],
-  })
-  const original = stored.data?.manifests
+  const [history, setHistory] = useUnsavedEdits(key, NO_HISTORY, hasChanges)
+  const { past, future } = history
+  const original = history.original ?? stored.data?.manifests
   const items = past.at(-1) ?? original ?? []
   const changes = useMemo(() => diffManifests(original ?? [], items), [original, items])
-  const set = useCallback(
-    (next: readonly Manifest[]) => setHistory((current) => ({ past: [...current.past, next], future: [] })),
-    [],
-  )
+  const set = (next: readonly Manifest[]) =>
+    setHistory((current) => ({ original, past: [...current.past, next], future: [] }))
   return {
     cluster,
     group,
@@ -90,18 +87,32 @@ export function useDraft(cluster: string, group: string): Draft {
           ? items.map((other) => (getManifestKey(other) === getManifestKey(previous) ? item : other))
           : [...items, item],
       ),
-    undo: past.length ? () => setHistory({ past: past.slice(0, -1), future: [items, ...future] }) : undefined,
+    undo: past.length
+      ? () => setHistory({ original, past: past.slice(0, -1), future: [items, ...future] })
+      : undefined,
     redo: future.length
-      ? () => setHistory({ past: [...past, ...future.slice(0, 1)], future: future.slice(1) })
+      ? () => setHistory({ original, past: [...past, ...future.slice(0, 1)], future: future.slice(1) })
       : undefined,
     async reset() {
       await queryClient.refetchQueries({ queryKey: key })
-      setHistory({ past: [], future: [] })
+      setHistory(NO_HISTORY)
     },
   }
 }
 
 type UndoStack = readonly (readonly Manifest[])[]
+
+interface History {
+  /** The objects that the user began to edit. Compared with newer ones, the draft would undo others' changes. */
+  readonly original?: readonly Manifest[]
+  readonly past: UndoStack
+  readonly future: UndoStack
+}
+
+const NO_HISTORY: History = { past: [], future: [] }
+
+const hasChanges = ({ original = [], past }: History) =>
+  diffManifests(original, past.at(-1) ?? original).length > 0
 
 /** Create a draft for new groups that come from the wizard or from a text. */
 export function createNewDraft(
@@ -135,7 +146,8 @@ export class EditConflictError extends Error {}
  * if a call fails.
  */
 export async function saveDraft(draft: Draft, objects: readonly Object$[]): Promise<ApplyResponse> {
-  if (draft.isNew) return rpc(Resources.method.apply, { objects: [...objects] }, draft.cluster)
+  if (draft.isNew)
+    return rpc(Resources.method.apply, { objects: [...objects], createOnly: true }, draft.cluster)
   for (let attempt = 1; ; attempt++) {
     const current = await fetchIfUnchanged(draft)
     try {

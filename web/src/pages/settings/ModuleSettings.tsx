@@ -1,7 +1,7 @@
-import { useState } from 'react'
 import { Panel } from '../../components/Panel'
 import type { Draft } from '../../form/draft'
 import type { Manifest } from '../../form/manifests'
+import { hasEntries, useUnsavedEdits } from '../../form/unsavedEdits'
 import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
 import { pickTaskNode } from '../../state/tasks'
@@ -32,7 +32,7 @@ export function ModuleSettings({
   const { t } = useI18n()
   const localize = useModuleText()
   const upload = useModuleUpload()
-  const [changed, setChanged] = useState<Answers>({})
+  const [changed, setChanged] = useUnsavedEdits<Answers>(['module', cluster.id, draft.group], {}, hasEntries)
   const { name, version, answers: stored = {} } = group.spec.module
   const builtin = useModules().find((candidate) => candidate.name === name)
   const module = upload.module ?? builtin

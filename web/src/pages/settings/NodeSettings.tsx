@@ -3,6 +3,7 @@ import { useMutation, useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { rpc } from '../../api/client'
 import { Panel } from '../../components/Panel'
+import { hasEntries, useUnsavedEdits } from '../../form/unsavedEdits'
 import { Nodes } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
 import { usePermissions } from '../../state/permissions'
@@ -47,7 +48,7 @@ function NodeForm({ cluster, node }: { cluster: Cluster; node: string }) {
   const { operate, administer } = usePermissions(cluster.id)
   const tasks = useTasks(cluster.id)
   const [listed, setListed] = useState<Values>()
-  const [edits, setEdits] = useState<Values>({})
+  const [edits, setEdits] = useUnsavedEdits<Values>(['node', cluster.id, node], {}, hasEntries)
   const target = node ? `node/${node}` : 'cluster'
   // A server can change its own settings even while its agent is down.
   const server = cluster.nodes.get(node)?.role === 'Voter' ? node : pickTaskNode(cluster)
