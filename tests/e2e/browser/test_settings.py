@@ -39,6 +39,10 @@ def test_wizard_creates_a_service_that_runs_and_can_be_moved(page: Page, cluster
     expect(page.get_by_role("button", name="Save", exact=True)).to_be_disabled()
     page.get_by_role("button", name="Continue editing").click()
     page.get_by_label("Command").fill("sleep infinity")
+    page.get_by_label("Virtual IP").fill(f"{cluster.lab.client.address()}/24")
+    review.click()
+    expect(page.get_by_role("alert")).to_contain_text(cluster.lab.client.mac())
+    page.get_by_label("Virtual IP").fill("10.77.0.150/24")
     review.click()
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_text(re.compile("The service is running on n[12]"))).to_be_visible()
@@ -53,6 +57,53 @@ def test_wizard_creates_a_service_that_runs_and_can_be_moved(page: Page, cluster
     page.get_by_role("dialog").get_by_role("textbox").fill("memo")
     page.keyboard.press("Enter")
     expect(page.get_by_role("navigation").get_by_role("link", name="메모")).to_have_count(0)
+
+
+def sleeper_manifest(group: str, seconds: str) -> str:
+    return application_manifest(["sleep", seconds], f"{group}-app", group, {"after": []})
+
+
+def test_wizard_does_not_replace_a_group_that_was_created_after_the_review(page: Page, cluster: Cluster) -> None:
+    visit(page, "/new?way=questions")
+    page.get_by_label("Display name").fill("erp")
+    page.get_by_label("Command").fill("sleep 2000")
+    page.get_by_role("button", name="Review and save").click()
+    expect(save := page.get_by_role("button", name="Save", exact=True)).to_be_enabled()
+    cluster.apply(group_manifest("erp") + sleeper_manifest("erp", "1000"))
+    save.click()
+    expect(page.get_by_role("alert")).to_contain_text(english("validation.name_exists"))
+    assert "1000" in cluster.hasys("get", "application", "erp-app", "-o", "yaml")
+    cluster.hasys("delete", "group", "erp")
+
+
+def test_wizard_does_not_save_a_directory_that_a_node_lacks(page: Page) -> None:
+    visit(page, "/new?way=questions")
+    page.get_by_label("Display name").fill("files")
+    page.get_by_label("What to run").first.click()
+    page.get_by_role("option", name="Nothing, only data").click()
+    page.get_by_label("Directory", exact=True).fill("/srv/missing")
+    page.get_by_role("radio", name="n2").check()
+    page.get_by_role("button", name="Review and save").click()
+    expect(page.get_by_role("alert")).to_contain_text("n2 has no directory /srv/missing")
+    expect(page.get_by_role("button", name="Save", exact=True)).to_be_disabled()
+
+
+def test_edit_outlasts_a_visit_to_the_flow_and_never_undoes_a_later_change(page: Page, cluster: Cluster) -> None:
+    cluster.apply(group_manifest("crm") + sleeper_manifest("crm", "1000"))
+    visit(page, "/clusters/demo/groups/crm/settings")
+    page.get_by_label("Display name").fill("Customers")
+    page.get_by_role("link", name="Resource flow").click()
+    expect(page.locator("[data-id=crm-app]")).to_be_visible()
+    expect(page.get_by_text("1 unsaved change")).to_be_visible()
+    cluster.apply(sleeper_manifest("crm", "2000"))
+    page.go_back()
+    expect(page.get_by_label("Display name")).to_have_value("Customers")
+    assert not page.evaluate("dispatchEvent(new Event('beforeunload', {cancelable: true}))"), "a reload must ask"
+    page.get_by_role("button", name="Review and save").click()
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(page.get_by_role("alert")).to_contain_text("Another user changed these settings")
+    assert "2000" in cluster.hasys("get", "application", "crm-app", "-o", "yaml")
+    cluster.hasys("delete", "group", "crm")
 
 
 @proves("F11")
@@ -74,7 +125,7 @@ def test_dependency_editor_rejects_a_cycle_and_removes_an_edge_without_restart(p
 
 
 def test_directory_that_a_node_cannot_replicate_is_not_added(page: Page, cluster: Cluster) -> None:
-    (file := cluster.machine("n1").disk / "refused").touch()
+    (file := cluster.machine("n1").disk / "refused").symlink_to(cluster.machine("n1").disk)
     visit(page, "/clusters/demo/groups/report/flow")
     page.get_by_role("button", name="Add").click()
     page.get_by_role("menuitem", name="Replicated directory").click()
@@ -82,7 +133,7 @@ def test_directory_that_a_node_cannot_replicate_is_not_added(page: Page, cluster
     page.get_by_role("button", name="Done").click()
     page.get_by_role("button", name="Review and save").click()
     page.get_by_role("button", name="Save", exact=True).click()
-    assert english("directory_replica.is_a_file", path=str(file)) in finish_task(page, "en", state="Failed")
+    assert english("directory_replica.not_a_directory", path=str(file)) in finish_task(page, "en", state="Failed")
     assert str(file) not in cluster.hasys("get", "directories", "-o", "yaml")
 
 
