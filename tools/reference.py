@@ -164,6 +164,7 @@ def render_metrics() -> str:
         "[Monitoring](../advanced/monitoring.md).",
         "",
         "Every exporter reports the whole cluster. If you scrape several exporters, take the maximum over `instance`.",
+        "A member without a majority omits the nodes and groups that it cannot observe.",
         "In Prometheus, a histogram appears as three series with the suffixes `_bucket`, `_sum` and `_count`.",
         "",
         "| metric | kind | labels | meaning |",

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import logging
 import math
+import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -24,7 +26,18 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 from opentelemetry.sdk.trace.id_generator import IdGenerator
 
 from hasys.api.schema.failover_timeline import Timeline
-from hasys.node.telemetry.metrics import ALL_METRICS, DETECTIONS, EVENTS, FAILOVERS, UP, Metric, MetricType
+from hasys.model.event_catalog import CATALOG
+from hasys.node.telemetry.metrics import (
+    ALL_METRICS,
+    CERTIFICATES,
+    DETECTIONS,
+    EVENTS,
+    FAILOVER_COUNT,
+    FAILOVERS,
+    UP,
+    Metric,
+    MetricType,
+)
 from hasys.node.telemetry.traces import Span, build_move_spans, build_reconcile_spans
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -33,6 +46,8 @@ log = logging.getLogger("hasys.telemetry")
 
 HISTOGRAM_BUCKETS = (0.05, 0.1, 0.2, 0.3, 0.5, 0.75, 1.0, 1.25, 1.5, 2.0, 3.0, 5.0, 10.0, 30.0, 60.0, 300.0)
 """The upper bounds of the histogram buckets in seconds."""
+LATE_SECONDS = 300.0
+"""A member that was cut off learns of a failover when it is back. Counting it then would raise the alert again."""
 MAX_SERIES = 100_000
 """Maximum number of series per metric. It is enough for 256 groups on 100 nodes."""
 CARDINALITY_LIMITS: dict[type[Any], int] = dict.fromkeys(
@@ -73,7 +88,10 @@ class Exporter:
         self, cluster: str, node: str, version: str, readers: Iterable[MetricReader], spans: SpanExporter | None
     ) -> None:
         self.status: api.StatusResponse | None = None
-        self._cluster = cluster
+        self.certificate_expiry: dict[str, float] = {}
+        """The Unix time at which each of the node's certificates expires."""
+        self._cluster, self._node = cluster, node
+        self._failovers: Counter[str] = Counter()
         resource = Resource.create({
             "service.name": "hasys", "service.namespace": cluster, "service.instance.id": node,
             "service.version": version,
@@ -92,6 +110,8 @@ class Exporter:
                 )
             elif metric is EVENTS:
                 self._event_instruments[metric.name] = meter.create_counter(metric.name, "", metric.description)
+                for name, reason in CATALOG.items():  # Prometheus sees no increase in the first sample of a series.
+                    self._event_instruments[metric.name].add(0, {"type": str(reason.severity), "reason": name})
             else:
                 create = meter.create_observable_gauge
                 if metric.kind is MetricType.COUNTER:
@@ -109,8 +129,14 @@ class Exporter:
             status = self.status
             if metric is UP:
                 return [Observation(float(status is not None))]
-            if status is None or metric.read is None:
+            if metric is CERTIFICATES:
+                expiry = list(self.certificate_expiry.items())  # An OTLP export runs in another thread.
+                return [Observation(end, {"node": self._node, "certificate": name}) for name, end in expiry]
+            if status is None:
                 return []
+            if metric.read is None:
+                assert metric is FAILOVER_COUNT
+                return [Observation(self._failovers[group.name], {"group": group.name}) for group in status.groups]
             return [Observation(value, dict(zip(metric.labels, labels, strict=True)))
                     for labels, value in metric.read(status)]  # fmt: skip
 
@@ -125,6 +151,8 @@ class Exporter:
         """Record the metrics and the trace of a group's completed move."""
         attributes = {"group": timeline.group, "what": timeline.kind}
         if timeline.ended_at is not None:
+            if _is_failover(timeline) and time.time() - timeline.start_ns / 1e9 - timeline.ended_at < LATE_SECONDS:
+                self._failovers[timeline.group] += 1
             self._event_instruments[FAILOVERS.name].record(
                 timeline.ended_at, {**attributes, "served": str(timeline.succeeded).lower()}
             )
@@ -167,6 +195,13 @@ class Exporter:
         with _log_export_errors():
             self._meter_provider.shutdown(2_000)
         self._tracer_provider.shutdown()
+
+
+def _is_failover(timeline: Timeline) -> bool:
+    """After the failure of a resource or monitor, the group leaves gracefully, which the events call a move."""
+    failures = (mark for mark in timeline.marks if mark.reason in ("ResourceFailed", "MonitorFailed"))
+    has_failed = any(mark.end <= timeline.decided for mark in failures)
+    return timeline.kind == "failover" or (has_failed and (timeline.kind, timeline.actor) == ("move", "controller"))
 
 
 @contextmanager

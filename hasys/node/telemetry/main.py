@@ -27,6 +27,7 @@ from hasys.node.telemetry.exporter import Exporter, create_otlp_reader, create_p
 from hasys.node.telemetry.traces import STEP_NAMES
 from hasys.util import http_server
 from hasys.util.cancellation import run_until_cancelled
+from hasys.util.certificate_validity import read_validity
 from hasys.util.http_server import HttpResponse
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -41,6 +42,8 @@ STATUS_TIMEOUT_SECONDS = 3.0
 """Timeout for reading the status."""
 SETTLE_SECONDS = 10.0
 """Time after the end of a move during which its events may still arrive. The move is then counted and traced."""
+CERTIFICATE_INTERVAL_SECONDS = 60.0
+"""Time between two readings of the certificates, which may be renewed at any time."""
 SHUTDOWN_TIMEOUT_SECONDS = 1.0
 """Time that the collector gets to receive the remaining data when this process stops."""
 _MOVE_CANCELLED = ("GroupUnassigned", "GroupStopped", "GroupDeleted")
@@ -190,6 +193,17 @@ async def _otlp_export_loop(collector: TelemetryCollector, exporter: Exporter, i
         await asyncio.sleep(interval)
 
 
+async def _follow_certificates(config: NodeConfig, exporter: Exporter) -> None:
+    """Read the files themselves, because the status has a certificate's date only once a renewal is due."""
+    while True:
+        for name, file in (("member", config.certificate), ("ca", config.ca)):
+            try:
+                exporter.certificate_expiry[name] = (await asyncio.to_thread(read_validity, file)).not_after
+            except ConfigRefused as error:
+                log.warning("%s", error)
+        await asyncio.sleep(CERTIFICATE_INTERVAL_SECONDS)
+
+
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
     """Export the cluster's metrics and traces, as configured in node.yaml, until ``stop`` is set."""
     settings = config.telemetry
@@ -206,6 +220,8 @@ async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
     async with Client(from_node_config(config), lasting=True) as client, asyncio.TaskGroup() as tasks:
         collector = TelemetryCollector(client, exporter)
         running: list[asyncio.Task[None]] = [tasks.create_task(run_until_cancelled("watch", collector.watch_events))]
+        certificates = functools.partial(_follow_certificates, config, exporter)
+        running.append(tasks.create_task(run_until_cancelled("certificates", certificates)))
         if render is not None:
             endpoint = MetricsEndpoint(_with_fresh_status(collector, render), settings.address, settings.port)
             running.append(tasks.create_task(run_until_cancelled("endpoint", endpoint.run)))

@@ -1,8 +1,8 @@
 """The table of all exported metrics, which defines the instruments, the tests and docs/reference/metrics.md.
 
-Gauges and counters are read from one status of the cluster. Histograms are fed by the events that were recorded since
-this process started. Names end in their unit, following the Prometheus convention. This module does not import
-OpenTelemetry.
+Most metrics are read from one status of the cluster, and omit what that status does not prove. The others come from
+the node's certificates, or from the events that were recorded since this process started. Names end in their unit,
+following the Prometheus convention. This module does not import OpenTelemetry.
 """
 
 from __future__ import annotations
@@ -14,9 +14,16 @@ from enum import StrEnum
 from google.protobuf.message import Message
 
 from hasys.api.schema.protobuf_time_conversion import seconds
-from hasys.api.schema.service_state import has_blocked_writes
 from hasys.api.schema.slot_survival import SlotSurvival, slot_survival
-from hasys.model.placement_records import Phase
+from hasys.model.placement_records import NodeState
+from hasys.node.telemetry.known_state import (
+    UNKNOWN,
+    is_meant_to_run,
+    list_known_groups,
+    list_known_nodes,
+    read_node_states,
+    read_phase,
+)
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -59,14 +66,22 @@ def _make_cluster_reader(value: Callable[[api.ClusterView], float]) -> SampleRea
     return lambda status: iter([((), float(value(status.cluster)))])
 
 
-def _make_node_reader(value: Callable[[api.NodeView], float], required_field: str = "") -> SampleReader:
-    """Return a reader for one value of each node, skipping nodes that lack ``required_field``."""
-    return lambda status: (((n.name,), float(value(n))) for n in status.nodes if _has_field(n, required_field))
+def _make_node_reader(value: Callable[[api.NodeView], float | None], required_field: str = "") -> SampleReader:
+    """Return a reader for one value of each node, skipping nodes that lack ``required_field`` or the value."""
+    return lambda status: (
+        ((node.name,), float(result))
+        for node in list_known_nodes(status)
+        if _has_field(node, required_field) and (result := value(node)) is not None
+    )
 
 
-def _make_group_reader(value: Callable[[api.GroupView], float], required_field: str = "") -> SampleReader:
-    """Return a reader for one value of each group, skipping groups that lack ``required_field``."""
-    return lambda status: (((g.name,), float(value(g))) for g in status.groups if _has_field(g, required_field))
+def _make_group_reader(value: Callable[[api.GroupView], float | None], required_field: str = "") -> SampleReader:
+    """Return a reader for one value of each group, skipping groups that lack ``required_field`` or the value."""
+    return lambda status: (
+        ((group.name,), float(result))
+        for group in list_known_groups(status)
+        if _has_field(group, required_field) and (result := value(group)) is not None
+    )
 
 
 def _newest_backup(group: api.GroupView) -> pb.GroupBackupInfo:
@@ -81,7 +96,7 @@ def _has_field(view: Message, required_field: str) -> bool:
 def _make_interface_reader(value: Callable[[mpb.TrafficFigures], float]) -> SampleReader:
     return lambda status: (
         ((node.name, interface), value(traffic))
-        for node in status.nodes
+        for node in list_known_nodes(status)
         for interface, traffic in sorted(node.figures.traffic.items())
     )
 
@@ -90,7 +105,7 @@ def _make_replica_reader(value: Callable[[api.CopyView], float], *, remote: bool
     """Return a reader for one value of each directory replica, or with ``remote`` only of those at another site."""
     return lambda status: (
         ((group.name, resource.name, replica.node), float(value(replica)))
-        for group in status.groups
+        for group in list_known_groups(status)
         for resource in group.resources
         for replica in resource.copies
         if not remote or replica.HasField("age")
@@ -101,7 +116,7 @@ def _make_database_reader(value: Callable[[api.DatabaseReplicaView], float | Non
     """Return a reader for one value of each PostgreSQL replica. ``value`` returns None if it is unknown."""
     return lambda status: (
         ((group.name, resource.name, replica.node), float(result))
-        for group in status.groups
+        for group in list_known_groups(status)
         for resource in group.resources
         for replica in resource.database.replicas
         if (result := value(replica)) is not None
@@ -123,7 +138,7 @@ def _make_slot_reader(value: Callable[[SlotSurvival], float | None]) -> SampleRe
     """Return a reader for one value of each replication slot of a PostgreSQL primary. None omits the sample."""
     return lambda status: (
         ((group.name, resource.name, survival.slot.name), float(result))
-        for group in status.groups
+        for group in list_known_groups(status)
         for resource in group.resources
         for survival in slot_survival(resource.database)
         if (result := value(survival)) is not None
@@ -153,6 +168,12 @@ _DATABASE_LABELS = ("group", "database", "node")
 UP = Metric(
     "hasys_up", G, (), "1 if a cluster server responded to the latest request. If not, no other status is exported."
 )
+CERTIFICATES = Metric(
+    "hasys_certificate_expiry_time_seconds",
+    G,
+    ("node", "certificate"),
+    "Expiry of a certificate on the exporter's own node, as Unix time. The label 'certificate' is member or ca.",
+)
 FAILOVERS = Metric(
     "hasys_failover_duration_seconds",
     H,
@@ -168,6 +189,15 @@ DETECTIONS = Metric(
     ("group", "what"),
     "The part of the failover duration before the decision: the time needed to detect the fault.",
 )
+FAILOVER_COUNT = Metric(
+    "hasys_failovers_total",
+    K,
+    ("group",),
+    (
+        "Failovers since this process started, after the failure of a node, a resource or a monitor. One that the "
+        "process learns of more than 5 minutes later is not counted."
+    ),
+)
 EVENTS = Metric(
     "hasys_events_total",
     K,
@@ -177,13 +207,14 @@ EVENTS = Metric(
 
 ALL_METRICS = (
     UP,
+    CERTIFICATES,
     Metric("hasys_cluster_quorum", G, (), "1 if the leader has quorum.", _make_cluster_reader(lambda c: c.quorum)),
     Metric(
         "hasys_cluster_leader",
         G,
         ("node",),
         "1 for the Raft leader, 0 for the others.",
-        lambda s: (((n.name,), float(n.name == s.cluster.leader)) for n in s.nodes),
+        lambda s: (((n.name,), float(n.name == s.cluster.leader)) for n in list_known_nodes(s)),
     ),
     Metric(
         "hasys_cluster_term",
@@ -211,8 +242,8 @@ ALL_METRICS = (
         "hasys_node_state",
         G,
         ("node", "role", "state"),
-        "1 for the current state of the node.",
-        lambda s: (((n.name, n.role, n.state), 1.0) for n in s.nodes),
+        "1 for the current state of the node. It is Unknown if the member cannot judge the node without a majority.",
+        lambda s: (((n.name, n.role, state), 1.0) for n, state in read_node_states(s)),
     ),
     Metric(
         "hasys_node_ready", G, ("node",), "1 if the node is Ready.", _make_node_reader(lambda n: n.state == "Ready")
@@ -236,7 +267,9 @@ ALL_METRICS = (
         G,
         ("group", "address", "node"),
         "TCP connections of a virtual IP that the node knows of. A Standby resets these after a takeover.",
-        lambda s: (((c.group, c.address, n.name), float(c.count)) for n in s.nodes for c in n.figures.connections),
+        lambda s: (
+            ((c.group, c.address, n.name), float(c.count)) for n in list_known_nodes(s) for c in n.figures.connections
+        ),
     ),
     Metric(
         "hasys_node_networks_lost",
@@ -249,8 +282,8 @@ ALL_METRICS = (
         "hasys_guard_armed",
         G,
         ("node",),
-        "1 if the guard can fence.",
-        _make_node_reader(lambda n: n.guard.armed, "guard"),
+        "1 if the guard can fence. Absent for a lost node.",
+        _make_node_reader(lambda n: None if n.state == NodeState.LOST else n.guard.armed, "guard"),
     ),
     Metric(
         "hasys_guard_lag_seconds",
@@ -278,14 +311,18 @@ ALL_METRICS = (
         G,
         ("node",),
         "The free space on the disk of the data directory, without the reserve of hasys.",
-        lambda s: (((n.name,), float(d.free_bytes)) for n in s.nodes if (d := n.figures.state_disk).total_bytes),
+        lambda s: (
+            ((n.name,), float(d.free_bytes)) for n in list_known_nodes(s) if (d := n.figures.state_disk).total_bytes
+        ),
     ),
     Metric(
         "hasys_node_state_disk_free_inodes",
         G,
         ("node",),
         "The free inodes on the disk of the data directory, if their number is limited.",
-        lambda s: (((n.name,), float(d.free_inodes)) for n in s.nodes if (d := n.figures.state_disk).total_inodes),
+        lambda s: (
+            ((n.name,), float(d.free_inodes)) for n in list_known_nodes(s) if (d := n.figures.state_disk).total_inodes
+        ),
     ),
     Metric(
         "hasys_node_processes",
@@ -313,15 +350,16 @@ ALL_METRICS = (
         G,
         ("group", "node"),
         "1 on the node that is Active for the group.",
-        lambda s: (((g.name, n), float(role == "Active")) for g in s.groups for n, role in sorted(g.nodes.items())),
+        lambda s: (
+            ((g.name, n), float(role == "Active")) for g in list_known_groups(s) for n, role in sorted(g.nodes.items())
+        ),
     ),
     Metric(
         "hasys_group_phase",
         G,
         ("group", "phase"),
-        "1 for the current phase of the group.",
-        # Deployed alert rules treat Blocked as critical, and know nothing of blocked writes.
-        lambda s: (((g.name, Phase.BLOCKED.value if has_blocked_writes(g) else g.phase), 1.0) for g in s.groups),
+        "1 for the current phase of the group. Without a majority, it is Unknown on a member that does not run it.",
+        lambda s: (((g.name, read_phase(g, s)), 1.0) for g in s.groups),
     ),
     Metric(
         "hasys_group_epoch",
@@ -334,8 +372,8 @@ ALL_METRICS = (
         "hasys_group_redundant",
         G,
         ("group",),
-        "1 if the group would survive the loss of its node.",
-        _make_group_reader(lambda g: g.redundant),
+        "1 if the group would survive the loss of its node. Absent for a stopped group.",
+        _make_group_reader(lambda g: g.redundant if is_meant_to_run(g) else None),
     ),
     Metric(
         "hasys_group_differing_nodes",
@@ -432,8 +470,8 @@ ALL_METRICS = (
         "hasys_group_backup_mass_change",
         G,
         ("group",),
-        "1 if the newest backup found a mass change.",
-        _make_group_reader(lambda g: _newest_backup(g).mass_change, "backup"),
+        "1 if a recent backup found a mass change that no restore has undone.",
+        _make_group_reader(lambda g: bool(g.backup.recent_changes), "backup"),
     ),
     Metric(
         "hasys_group_backup_overdue",
@@ -454,7 +492,7 @@ ALL_METRICS = (
         G,
         ("group", "kind", "resource", "node", "state"),
         "1 for the current state of the resource.",
-        lambda s: (((g.name, r.kind, r.name, r.node, r.state), 1.0) for g in s.groups for r in g.resources),
+        lambda s: (((g.name, r.kind, r.name, r.node, r.state), 1.0) for g in list_known_groups(s) for r in g.resources),
     ),
     Metric(
         "hasys_copy_in_step",
@@ -498,7 +536,7 @@ ALL_METRICS = (
         "Number of standbys that each commit waits for. The label 'mode' is the replication mode in the spec.",
         lambda s: (
             ((g.name, r.name, r.database.replication), float(r.database.acknowledgements))
-            for g in s.groups
+            for g in list_known_groups(s)
             for r in g.resources
             if r.HasField("database")
         ),
@@ -633,7 +671,7 @@ ALL_METRICS = (
         "1 if the load balancer sends clients to the server.",
         lambda s: (
             ((g.name, r.name, server), float(not reason))
-            for g in s.groups
+            for g in list_known_groups(s)
             for r in g.resources
             for server, reason in sorted(r.servers.items())
         ),
@@ -642,12 +680,12 @@ ALL_METRICS = (
         "hasys_monitor_ok",
         G,
         ("group", "monitor", "node", "watches"),
-        "1 if the monitor passes.",
+        "1 if the monitor passes. Absent while it has no result.",
         lambda s: (
             ((g.name, m.name, m.node, m.watches), float(m.state == "Ok"))
-            for g in s.groups
+            for g in list_known_groups(s)
             for m in g.monitors
-            if m.node
+            if m.node and m.state not in ("Waiting", UNKNOWN)
         ),
     ),
     Metric(
@@ -655,8 +693,11 @@ ALL_METRICS = (
         G,
         ("group", "monitor", "node", "unit"),
         "The monitor's last measured value.",
-        lambda s: (((m.group, m.name, n.name, m.unit), m.value) for n in s.nodes for m in n.figures.monitors),
+        lambda s: (
+            ((m.group, m.name, n.name, m.unit), m.value) for n in list_known_nodes(s) for m in n.figures.monitors
+        ),
     ),
+    FAILOVER_COUNT,
     FAILOVERS,
     DETECTIONS,
     EVENTS,

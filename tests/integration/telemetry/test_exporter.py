@@ -4,19 +4,27 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 
 import pytest
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from prometheus_client.parser import text_string_to_metric_families
 
-from hasys.node.telemetry.exporter import Exporter, create_otlp_reader, create_prometheus_reader, create_span_exporter
+from hasys.node.telemetry.exporter import (
+    LATE_SECONDS,
+    Exporter,
+    create_otlp_reader,
+    create_prometheus_reader,
+    create_span_exporter,
+)
 from hasys.node.telemetry.metrics import ALL_METRICS, Metric, MetricType
 from hasys.node.telemetry.traces import build_move_spans, trace_id
 from tests.proofs import proves
-from tests.support.api.failover_events import event
+from tests.support.api.failover_events import START_SECONDS, event, failover_timeline
 from tests.support.telemetry.collector import running_collector
 from tests.support.telemetry.exporter_data import TIMELINE, populate
+from tests.support.telemetry.sample_status import sample_status
 
 
 @proves("I6")
@@ -61,7 +69,33 @@ def test_page_values_match_status() -> None:
 def test_page_reports_down_without_cluster_status() -> None:
     reader, page = create_prometheus_reader()
     exporter = Exporter("demo", "n1", "1", [reader], None)
-    assert page().decode().splitlines()[-1] == "hasys_up 0.0"
+    lines = page().decode().splitlines()
+    exporter.close()
+    assert [line for line in lines if not line.startswith(("#", "hasys_events_total"))] == ["hasys_up 0.0"]
+    assert 'hasys_events_total{reason="FailoverStarted",type="Warning"} 0.0' in lines
+
+
+@pytest.mark.parametrize(
+    ("causes", "start", "actor", "age", "count"),
+    [
+        ((), "FailoverStarted", "controller", 10, 1),
+        ((), "FailoverStarted", "controller", LATE_SECONDS + 10, 0),
+        (("MonitorFailed",), "MoveStarted", "controller", 10, 1),
+        (("MonitorFailed",), "MoveStarted", "kim", 10, 0),
+        ((), "MoveStarted", "controller", 10, 0),
+    ],
+    ids=["lost node", "learned late", "failed monitor", "switchover", "drain"],
+)
+def test_failovers_are_counted_from_zero(
+    causes: tuple[str, ...], start: str, actor: str, age: float, count: int
+) -> None:
+    reader, page = create_prometheus_reader()
+    exporter, at = Exporter("demo", "n1", "1", [reader], None), time.time() - START_SECONDS - age
+    exporter.status = sample_status()
+    assert b'hasys_failovers_total{group="web"} 0.0' in page()
+    before = [event("GroupRunning", at - 100, 1, node="n1"), *(event(c, at - 1, 1, node="n1") for c in causes)]
+    exporter.record_move(failover_timeline([*before, event(start, at, actor=actor), event("GroupRunning", at + 1)]))
+    assert f'hasys_failovers_total{{group="web"}} {count}.0' in page().decode()
     exporter.close()
 
 

@@ -12,5 +12,6 @@ TIMELINE = failover_timeline(lost_node_events())
 
 def populate(exporter: Exporter) -> None:
     exporter.status = sample_status()
+    exporter.certificate_expiry["member"] = 4e9
     exporter.count_event(pb.Event(type="Warning", reason="FailoverStarted"))
     exporter.record_move(TIMELINE)

@@ -64,6 +64,60 @@ def test_the_last_backup_is_the_last_one_that_can_restore_the_present_database()
     assert read_metric("hasys_postgresql_backup_last_time_seconds", sample_status()) == {("web", "pg", "n1"): 1.6e9}
 
 
+def _without_majority(member: str, own_state: str) -> api.StatusResponse:
+    status = sample_status()
+    status.cluster.quorum, status.cluster.member, status.groups[0].redundant = False, member, False
+    for node in status.nodes:
+        node.state = own_state if node.name == member else "Lost"
+    return status
+
+
+def test_isolated_member_exports_unknown_and_omits_the_stored_state() -> None:
+    status = _without_majority("n2", "NotReady")
+    status.groups[0].phase, status.groups[0].active = "Blocked", ""
+    about_group = {m.name: read_metric(m.name, status) for m in ALL_METRICS if m.read and "group" in m.labels}
+    assert {name: found for name, found in about_group.items() if found} == {
+        "hasys_group_phase": {("web", "Unknown"): 1}
+    }
+    assert [labels[2] for labels in read_metric("hasys_node_state", status)] == ["Unknown", "NotReady", "Unknown"]
+    assert read_metric("hasys_node_ready", status) == {("n2",): 0}
+
+
+def test_survivor_of_a_pair_reports_its_group_and_its_lost_peer() -> None:
+    status = _without_majority("n1", "Ready")
+    del status.nodes[2]
+    assert read_metric("hasys_group_phase", status) == {("web", "Running"): 1}
+    assert read_metric("hasys_group_redundant", status) == {("web",): 0}
+    assert read_metric("hasys_node_ready", status) == {("n1",): 1, ("n2",): 0}
+    status.groups[0].typed_reason.kind = "WritesBlocked"
+    assert read_metric("hasys_group_phase", status) == {("web", "Blocked"): 1}
+
+
+@pytest.mark.parametrize(("quorum", "phase"), [(True, "Stopped"), (False, "Blocked")])
+def test_stopped_group_is_neither_down_nor_without_redundancy(quorum: bool, phase: str) -> None:
+    group = api.GroupView(name="web", phase=phase, stopped=True, monitors=[{"node": "n1", "state": "Waiting"}])
+    status = api.StatusResponse(cluster={"quorum": quorum}, groups=[group])
+    assert read_metric("hasys_group_phase", status) == {("web", "Stopped"): 1}
+    assert read_metric("hasys_group_redundant", status) == read_metric("hasys_monitor_ok", status) == {}
+
+
+def test_guard_of_a_lost_node_is_not_reported() -> None:
+    status = sample_status()
+    status.nodes[0].state = "Lost"
+    assert read_metric("hasys_guard_armed", status) == {}
+
+
+def test_mass_change_outlasts_the_next_backup() -> None:
+    status = sample_status()
+    status.groups[0].backup.recent_changes.append("earlier")
+    assert read_metric("hasys_group_backup_mass_change", status) == {("web",): 1}
+
+
+def test_every_query_of_the_dashboard_selects_one_cluster() -> None:
+    queries = " ".join(expressions(yaml.safe_load(DASHBOARDS[0].read_text())))
+    assert set(re.findall(r'hasys_[a-z_]++(?!\{job="\$cluster")', queries)) == {"hasys_up"}
+
+
 def is_known_series(name: str) -> bool:
     metric = BY_NAME.get(name)
     if metric is not None:
