@@ -15,12 +15,14 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.service_state import has_blocked_writes
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.notifications.incidents import problem_reason
+from hasys.manager.notifications.incidents import REDUNDANCY_PROBLEMS, problem_reason
+from hasys.manager.notifications.planned_work import LIMIT_SECONDS, Work
+from hasys.manager.notifications.redundancy import describe_lack, lacks_redundancy
 from hasys.manager.notifications.server_story import describe_failover
 from hasys.manager.outages.no_quorum_polling import describe_serving_without_quorum
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
-from hasys.model.event_catalog import Severity
+from hasys.model.event_catalog import Severity, format_message
 from hasys.model.placement_records import NodeState, Phase
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -33,9 +35,13 @@ The return of a cluster and of its groups thus becomes one message.
 GROUP_START_SECONDS = 30.0
 """The return of a cluster waits at most this long for its groups to start."""
 NODE_START_SECONDS = 120.0
-"""The return of a pair waits at most this long for the node that was lost to be ready."""
+"""The return of a pair waits at most this long for the node that was lost to be ready, and for redundancy."""
 DOWN_ALERT_SECONDS = 60.0
 """A group that has not served for this long is reported even if the cluster has raised no critical event."""
+REDUNDANCY_WAIT_SECONDS = 60.0
+"""The news that a group serves again waits at most this long for its redundancy."""
+UNPROTECTED_SECONDS = LIMIT_SECONDS[Work.DRAIN]
+"""A pair records no event for lost redundancy. Its groups are reported after this long, which planned work may take."""
 FLAP_COUNT, FLAP_WINDOW_SECONDS, FLAP_STABLE_SECONDS = 5, 300.0, 60.0
 """After this many alerts within the window, a recovery is reported only when it has lasted ``FLAP_STABLE_SECONDS``."""
 _MAX_NAMES = 5
@@ -64,7 +70,9 @@ class ConditionMonitor:
 
     def __init__(self) -> None:
         self._pending: dict[str, str] = {}
-        self._first_seen = self._last_changed = 0.0
+        self._first_seen = self._last_changed = self._pending_since = 0.0
+        """The wait for redundancy renews the first of these, but not the last."""
+        self._unprotected_since: dict[str, float] = {}
         self._raised: deque[float] = deque(maxlen=FLAP_COUNT)
 
     def compute_alert_events(
@@ -76,13 +84,21 @@ class ConditionMonitor:
         """
         if cluster.outages.is_quorum_in_doubt or cluster.outages.is_contact_in_doubt:
             return []
-        changes, has_new_alert, is_recovering = {}, False, False
+        changes, has_new_alert, is_recovering, was_down = {}, False, False, False
+        unprotected = self._track_unprotected_groups(cluster, now)
         for subject in sorted({CLUSTER_SUBJECT, *cluster.outages.groups, *alerted}):
             current = _open_alert_reason(problems := problems_of(subject, ""))
             condition = _next_condition_for_subject(cluster, subject, current, problems)
+            is_reported = current or any(problem_reason(key) in REDUNDANCY_PROBLEMS for key in problems)
+            if subject in unprotected and not is_reported:
+                condition = _describe_unprotected(unprotected[subject])
             if condition is not None and (condition.reason != current or _has_worsened(cluster, condition, problems)):
                 changes[subject] = condition
                 has_new_alert = has_new_alert or not current
+                was_down = was_down or current in (
+                    manager_event_reasons.GROUP_DOWN,
+                    manager_event_reasons.GROUP_UNKNOWN,
+                )
             elif subject and current and not cluster.outages.is_quorum_lost:
                 is_recovering = True
         reasons = {subject: change.reason for subject, change in changes.items()}
@@ -94,10 +110,18 @@ class ConditionMonitor:
         awaits_node = (
             cluster.outages.is_pair
             and reasons.get(CLUSTER_SUBJECT) in manager_event_reasons.RECOVERIES
-            and now - self._first_seen < NODE_START_SECONDS
+            and now - self._pending_since < NODE_START_SECONDS
             and any(_is_lost(problems_of("", node.name)) for node in cluster.state.nodes())
         )
-        if not has_new_alert and (awaits_groups or awaits_node or not is_stable):
+        open_reasons = set(reasons.values()).difference(manager_event_reasons.RECOVERIES)
+        awaits_redundancy = (
+            open_reasons == {manager_event_reasons.GROUP_NOT_REDUNDANT}
+            and now - self._pending_since < (REDUNDANCY_WAIT_SECONDS if was_down else NODE_START_SECONDS)
+            and not find_silent_members(cluster)
+        )
+        if awaits_redundancy:  # A group that moves during this wait must not count as down at once.
+            self._first_seen = now
+        if not has_new_alert and (awaits_groups or awaits_node or awaits_redundancy or not is_stable):
             return []
         events = [_condition_event(cluster, subject, condition) for subject, condition in changes.items()]
         if cluster.outages.awaits_takeover and all(event.type != Severity.CRITICAL for event in events):
@@ -107,10 +131,18 @@ class ConditionMonitor:
         self._pending = {}
         return events
 
+    def _track_unprotected_groups(self, cluster: WatchedCluster, now: float) -> dict[str, api.GroupView]:
+        """Return the groups of a pair that have lacked redundancy for too long."""
+        views = cluster.state.group_views() if cluster.outages.is_pair and not cluster.outages.is_quorum_lost else ()
+        lacking = {view.name: view for view in views if lacks_redundancy(view)}
+        since = self._unprotected_since = {name: self._unprotected_since.get(name, now) for name in lacking}
+        return {name: view for name, view in lacking.items() if now - since[name] >= UNPROTECTED_SECONDS}
+
     def _debounce_changes(self, changes: dict[str, str], now: float) -> bool:
         """Track the pending changes, and return whether they have been stable for long enough to report."""
         if changes != self._pending:
-            self._first_seen = self._first_seen if self._pending else now
+            if not self._pending:
+                self._first_seen = self._pending_since = now
             self._pending, self._last_changed = changes, now
         if not changes:
             return False
@@ -125,7 +157,7 @@ def describe_cluster_contact(cluster: WatchedCluster) -> str:
     if not cluster.outages.is_quorum_lost:
         return msg("alert.cluster_has_majority", "cluster {cluster} has a majority", cluster=cluster.name)
     if cluster.outages.has_survivor:
-        if silent := _find_silent_members(cluster):
+        if silent := find_silent_members(cluster):
             return msg(
                 "alert.node_down",
                 "{node} {en_is} down",
@@ -252,19 +284,29 @@ def _group_condition_with_quorum(
     text = describe_group(cluster, name)
     if group is None or update is None or update.view.stopped or is_with_other_manager(update.view):
         return Condition(manager_event_reasons.GROUP_RECOVERED, text) if current else None
-    view = update.view
+    view, was_serving = update.view, current == manager_event_reasons.GROUP_NOT_REDUNDANT
     if is_serving(view):
-        recovered = current and group.state is None  # until then the phase may be the one stored before the outage
-        return Condition(manager_event_reasons.GROUP_RECOVERED, text, node=view.active) if recovered else None
+        if not current or group.state is not None:  # until then the phase may be the one stored before the outage
+            return None
+        if lacks_redundancy(view):
+            return _describe_unprotected(view)
+        if was_serving:
+            text = format_message("RedundancyBack", group=name, node=view.active) if view.redundant else text
+        return Condition(manager_event_reasons.GROUP_RECOVERED, text, node=view.active)
     expected = group.has_served or view.phase in (Phase.FAILED, Phase.BLOCKED)
     is_reported = any(problem_reason(key) in ("GroupFailed", "GroupBlocked") for key in problems)
     unreported = not is_reported and cluster.outages.downtime_seconds(name) >= DOWN_ALERT_SECONDS
-    if current or (expected and unreported):
+    if (current and not was_serving) or (expected and unreported):
         return Condition(manager_event_reasons.GROUP_DOWN, text, get_prose(view, "reason") or view.phase)
     return None
 
 
-def _find_silent_members(cluster: WatchedCluster) -> list[str]:
+def _describe_unprotected(view: api.GroupView) -> Condition:
+    reason = manager_event_reasons.GROUP_NOT_REDUNDANT
+    return Condition(reason, describe_lack(view), get_prose(view, "alone"), view.active)
+
+
+def find_silent_members(cluster: WatchedCluster) -> list[str]:
     """Return the members that do not respond. With a long detection time, the alert precedes their state Lost."""
     responses = cluster.outages.recent_responses()
     are_responders_known = bool(responses) and "" not in responses
@@ -308,11 +350,11 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
             cluster.error or msg("alert.no_server_responds", "no server responds"),
         )
     if outages.has_survivor:  # A group that is down has a critical alert of its own.
-        severity = Severity.WARNING if _find_silent_members(cluster) else None  # If both respond, both may serve.
+        severity = Severity.WARNING if find_silent_members(cluster) else None  # If both respond, both may serve.
         return Condition(manager_event_reasons.MAJORITY_LOST, describe_cluster_contact(cluster), severity=severity)
     moved = list(filter(outages.has_failed_over, outages.groups))
     running = [name for name, group in outages.groups.items() if group.state is GroupState.UP and name not in moved]
-    lost = _find_silent_members(cluster)
+    lost = find_silent_members(cluster)
     parts = (  # The server comes first, because an SMS is cut after 90 bytes.
         (lost, msg("alert.members_lost", "no response from {names}", names=_format_names(lost))),
         (down, msg("alert.groups_down", "groups down: {names}", names=_format_names(down))),

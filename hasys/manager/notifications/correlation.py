@@ -21,6 +21,7 @@ from hasys.manager.notifications.incidents import (
     problem_reason,
 )
 from hasys.manager.notifications.planned_work import LIMIT_SECONDS, SETTLE_SECONDS, Work, begin_work, expire_work
+from hasys.manager.notifications.redundancy import lacks_redundancy
 from hasys.manager.outages.tracker import GroupState, Reachability, is_serving
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity, format_message
@@ -140,7 +141,7 @@ class ClusterIncidents:
         is_ending = self._is_in_outage() and not self._cluster.outages.is_quorum_lost
         recovery = self._whole.work.get(Work.RECOVERY)
         if reason in REDUNDANCY_PROBLEMS:
-            return self._is_in_outage()
+            return self._is_in_outage() or item.has_alerted(observed.GROUP_NOT_REDUNDANT)
         if reason in (*_NODE_FAULTS, *_PATH_FAULTS):
             return is_ending
         if reason == "FailoverStarted":  # the manager may merely have been cut off, unless it saw the group down
@@ -166,6 +167,8 @@ class ClusterIncidents:
         """Return whether a deferred problem still has an explanation."""
         if event.reason in observed.SEVERITIES:
             return self._is_peer_rebooting() if self._cluster.outages.is_quorum_lost else self._is_in_outage()
+        if event.reason in REDUNDANCY_PROBLEMS and Work.RECOVERY in item.work:
+            return True  # The cluster records the return of redundancy some seconds after the status shows it.
         if event.reason in REDUNDANCY_PROBLEMS and item.has_alerted(event.reason):
             nodes = self._nodes_of(item)
             if self._faulty_nodes_of(item) or any(Work.RECOVERY in node.work for node in nodes):
@@ -222,14 +225,22 @@ class ClusterIncidents:
             if other.deferred.keys() & other.alerted.keys() and not self._faulty_nodes_of(other)
         ]
         is_about_node = cleared <= {*_NODE_FAULTS, *_PATH_FAULTS, *REDUNDANCY_PROBLEMS}
-        limit = ALL_CLEAR_WAIT_SECONDS + (RESYNC_SECONDS if is_about_node and awaited else 0.0)
+        is_awaited = bool(awaited) or self._has_unreported_lack(item.incident.node)
+        limit = ALL_CLEAR_WAIT_SECONDS + (RESYNC_SECONDS if is_about_node and is_awaited else 0.0)
         if not 0 <= self._now - item.first < limit:
             return False
         if (view := self._view(item)).name and not (view.stopped or is_serving(view)):
             return True
         if cleared == {"PartnerDropped"} and self._replica_states(item) - _IN_SYNC_STATES - {"Following"}:
             return True  # the event does not identify its replica, and another one is still out of sync
-        return is_about_node and (bool(awaited) or self._is_in_outage())
+        return is_about_node and (is_awaited or self._is_in_outage())
+
+    def _has_unreported_lack(self, node: str) -> bool:
+        """Return whether a group of the node is not redundant, and no all-clear of its own would say when it is."""
+        reasons = (*REDUNDANCY_PROBLEMS, *observed.GROUP_ALERTS)
+        reported = {item.incident.group for item in self._aggregators if item.has_alerted(*reasons)}
+        views = self._cluster.state.group_views()
+        return any(node in view.nodes and lacks_redundancy(view) and view.name not in reported for view in views)
 
     def link_to_node_faults(self, item: IncidentAggregator) -> set[str]:
         """Attribute a group's lost redundancy to the fault of its node, and return the contacts that know of it.

@@ -85,6 +85,7 @@ class Dispatcher:
         """
         self.decide: Callable[[OutboxEntry], SendDecision] = lambda entry: SendDecision.SEND
         self.on_delivered: Callable[[Sequence[OutboxEntry]], None] = lambda entries: None
+        self.is_manager_down: Callable[[], bool] = lambda: False
         self.sends_heartbeats = True
         self.history: EventRecorder | None = None
         """Stores the outage alerts with the events. A fallback notifier keeps no history."""
@@ -369,7 +370,10 @@ class Dispatcher:
         message_id = hashlib.sha256(" ".join(sorted(entry.id for entry in entries)).encode()).hexdigest()[:32]
         incidents = [self._with_current_state(entry.incident) for entry in entries if entry.incident.events]
         if incidents:
-            return MessageFormatter(contact, self._sender).incident_message(incidents, message_id, now)
+            is_record = contact.WhichOneof("way") in MACHINE_CHANNELS  # It tells the event, whatever has followed.
+            views = {} if is_record else {cluster.id: cluster.state.group_views() for cluster in self._clusters}
+            formatter = MessageFormatter(contact, self._sender, is_manager_down=self.is_manager_down())
+            return formatter.incident_message(incidents, message_id, now, views)
         groups = [(cluster.name, view) for cluster in self._clusters for view in cluster.state.group_views()]
         unhealthy = [
             (f"{name}/{get_display_name(view.labels) or view.name}", problem)

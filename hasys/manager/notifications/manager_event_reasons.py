@@ -10,18 +10,19 @@ from hasys.model.event_catalog import Severity
 MAJORITY_LOST, MAJORITY_RESTORED = "MajorityLost", "MajorityRestored"
 CLUSTER_UNREACHABLE, CLUSTER_REACHABLE = "ClusterSilent", "ClusterHeard"
 GROUP_DOWN, GROUP_UNKNOWN, GROUP_WITHOUT_MAJORITY = "GroupDown", "GroupUnknown", "GroupWithoutMajority"
-GROUP_RECOVERED = "GroupRecovered"
+GROUP_NOT_REDUNDANT, GROUP_RECOVERED = "GroupNotRedundant", "GroupRecovered"
 MANAGER_UNREACHABLE, MANAGER_REACHABLE = "ManagerUnreachable", "ManagerReachable"
 MANAGER_SUBJECT = "(manager)"
 """The node of the events in which a fallback notifier reports on the manager. No member can have this name."""
 
 CLUSTER_ALERTS = (MAJORITY_LOST, CLUSTER_UNREACHABLE)
-GROUP_ALERTS = (GROUP_DOWN, GROUP_UNKNOWN, GROUP_WITHOUT_MAJORITY)
+GROUP_ALERTS = (GROUP_DOWN, GROUP_UNKNOWN, GROUP_WITHOUT_MAJORITY, GROUP_NOT_REDUNDANT)
 RECOVERIES = (MAJORITY_RESTORED, CLUSTER_REACHABLE, GROUP_RECOVERED, MANAGER_REACHABLE)
 
 SEVERITIES: Mapping[str, Severity] = {
     **dict.fromkeys((*CLUSTER_ALERTS, GROUP_DOWN, GROUP_UNKNOWN), Severity.CRITICAL),
     GROUP_WITHOUT_MAJORITY: Severity.WARNING,
+    GROUP_NOT_REDUNDANT: Severity.WARNING,
     MANAGER_UNREACHABLE: Severity.WARNING,
     **dict.fromkeys(RECOVERIES, Severity.NORMAL),
 }
@@ -52,4 +53,8 @@ ADVICE: Mapping[str, str] = {
         "Check the web manager's machine. Until it is back, the fallback notifiers send the alerts.",
     ),
     GROUP_DOWN: msg("alert.advice_group_down", "Run 'hasys status' on a node to see why the group does not start."),
+    GROUP_NOT_REDUNDANT: msg(
+        "alert.advice_not_redundant",
+        "Run 'hasys status' on a node, and follow its advice. An all-clear follows when the group is redundant.",
+    ),
 }

@@ -5,7 +5,7 @@ The subject is short enough for a phone. The body gives the cause, then the reco
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -22,7 +22,14 @@ from hasys.manager.notifications.incidents import (
     worst_event_severity,
 )
 from hasys.manager.notifications.recommended_actions import advice_for, fill_placeholders
-from hasys.manager.notifications.server_story import ServerStory, build_server_story
+from hasys.manager.notifications.redundancy import describe_lack
+from hasys.manager.notifications.server_story import (
+    LOSS_EFFECTS,
+    GroupViews,
+    ServerStory,
+    build_server_story,
+    find_unprotected_groups,
+)
 from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
@@ -34,6 +41,8 @@ from hasys.v1 import objects_pb2 as objects
 
 MAX_SUBJECT_LENGTH, MAX_LINE_LENGTH, MAX_BRIEF_LENGTH = 100, 500, 300
 """The limits, in characters, for a subject, for a line of the body, and for the brief text of an SMS."""
+MAX_STORY_LENGTH = 150
+"""The limit for a subject that tells of a server and its groups. The missing Standby comes last, and must fit."""
 MAX_NAME_LENGTH = 40
 """The limit for a display name, which must leave room for the news in a subject."""
 MAX_INCIDENTS, MAX_EVENTS, MAX_DETAILS = 20, 30, 3
@@ -64,44 +73,56 @@ class Message:
 class MessageFormatter:
     """Formats messages in the language and time zone of one contact."""
 
-    def __init__(self, contact: pb.Contact, sender: str = "") -> None:
+    def __init__(self, contact: pb.Contact, sender: str = "", *, is_manager_down: bool = False) -> None:
         """Create a formatter. ``sender`` is the member whose fallback notifier sends, or is empty for the manager."""
         self._contact = contact
         self._sender = sender
+        self._is_manager_down = is_manager_down
         self._zone = get_time_zone(contact.time_zone)
 
     # ------------------------------------------------------------ messages
-    def incident_message(self, incidents: Sequence[pb.Incident], message_id: str, now: float) -> Message:
+    def incident_message(
+        self, incidents: Sequence[pb.Incident], message_id: str, now: float, views: GroupViews | None = None
+    ) -> Message:
         """Format a message about one or more incidents. The subject describes the most important one."""
-        ordered = sorted(incidents, key=_chronological_key)
+        ordered, views = sorted(incidents, key=_chronological_key), views or {}
         worst = max(ordered, key=_importance_sort_key)
-        subject = self.headline(worst)
+        subject = _shorten(self.headline(worst), MAX_SUBJECT_LENGTH)
         text = []
         by_importance = sorted(ordered, key=_importance_sort_key, reverse=True)
-        story = build_server_story(by_importance, partial(self._format_minute, now)) if len(ordered) > 1 else None
-        if story is not None:
+        format_time = partial(self._format_minute, now)
+        story = build_server_story(by_importance, views, format_time) if len(ordered) > 1 else None
+        unprotected = find_unprotected_groups(ordered, views) if _is_recovery(worst) else []
+        if unprotected:
+            subject = _shorten(self._translate(describe_lack(unprotected[0])), MAX_SUBJECT_LENGTH)
+            lacks = (self._translate(describe_lack(view, with_cause=True)) for view in unprotected[:MAX_INCIDENTS])
+            text += [*(truncate(line, MAX_LINE_LENGTH) for line in lacks), ""]
+        elif story is not None:
             subject = self._story_subject(story)
-            text += [truncate(" ".join(self._story_sentences(story)), MAX_LINE_LENGTH), ""]
+            sentences = self._story_sentences(story)  # One line for each sentence about groups, so that none is cut.
+            lines = (" ".join(sentences[: len(story.servers) + 1]), *sentences[len(story.servers) + 1 :])
+            text += [*(truncate(line, MAX_LINE_LENGTH) for line in lines[:MAX_INCIDENTS]), ""]
         elif len(ordered) > 1:
-            first, count = _shorten(subject, MAX_SUBJECT_LENGTH - 16), len(ordered) - 1
+            first, count = _shorten(self.headline(worst), MAX_SUBJECT_LENGTH - 16), len(ordered) - 1
             subject = self._translate(
                 msg("notification.subject_with_more", "{subject}, and {count} more", subject=first, count=count)
             )
         if any(incident.late for incident in ordered):
             delayed = msg("notification.delayed", "This notification is delayed: the events happened earlier.")
             text += [self._translate(delayed), ""]
-        has_lost_node = story is not None and any(headline_event(item).reason == "NodeLost" for item in ordered)
+        servers = {id(incident): sentence for incident, sentence in story.servers} if story else {}
         sections = [
-            self._incident_section(incident, now, alone=len(ordered) == 1)
-            for incident in ordered[:MAX_INCIDENTS]
-            if not (has_lost_node and _is_about_missing_peer(incident))  # The node's incident says the same.
+            self._incident_section(incident, now, servers.get(id(incident), ""), alone=len(ordered) == 1)
+            for incident in _list_untold(ordered[:MAX_INCIDENTS], story)
         ]
         text += [line for section in sections for line in (*section, "")]
         if len(ordered) > MAX_INCIDENTS:
             text += [self._omitted_count_line(len(ordered) - MAX_INCIDENTS), ""]
         link = self._page_link(worst if len(ordered) == 1 else None)
+        if self._is_manager_down and all(item.node != manager_event_reasons.MANAGER_SUBJECT for item in ordered):
+            text.append(self._translate(msg("notification.manager_down", "The web manager is unreachable.")))
         body = "\n".join((*text, *self._sender_footer(), link)).strip() + "\n"
-        title = self._translate(subject_with_severity(worst, _shorten(subject, MAX_SUBJECT_LENGTH)))
+        title = self._translate(_as_warning(subject) if unprotected else subject_with_severity(worst, subject))
         brief = truncate(
             f"{title} - {worst.cluster_name}\n{self._cause(worst)}".strip(), MAX_BRIEF_LENGTH - len(link) - 1
         )
@@ -203,23 +224,24 @@ class MessageFormatter:
         )
 
     def _story_sentences(self, story: ServerStory) -> list[str]:
-        groups = (_with_display_name(incident, self._translate(text)) for incident, text in story.groups)
-        return [f"{text}." for text in (*map(self._translate, story.servers), *groups)]
+        groups = (_with_display_name(part.incidents[0], self._translate(part.text)) for part in story.groups)
+        return [*(f"{self._translate(text)}." for _, text in story.servers), *groups]
 
     def _story_subject(self, story: ServerStory) -> str:
-        """Name the servers and the most important group, and count the groups if there are more."""
+        """Name the servers and the most important groups, and count the groups if there are more."""
         first = " ".join(self._story_sentences(story)[: len(story.servers) + 1])
         if len(story.groups) < 2:
-            return first
-        count = self._translate(msg("notification.group_count", "Groups in all: {count}.", count=len(story.groups)))
-        return f"{_shorten(first, MAX_SUBJECT_LENGTH - len(count) - 1)} {count}"
+            return _shorten(first, MAX_STORY_LENGTH)
+        total = sum(len(part.incidents) for part in story.groups)
+        count = self._translate(msg("notification.group_count", "Groups in all: {count}.", count=total))
+        return f"{_shorten(first, MAX_STORY_LENGTH - len(count) - 1)} {count}"
 
-    def _incident_section(self, incident: pb.Incident, now: float, *, alone: bool) -> list[str]:
+    def _incident_section(self, incident: pb.Incident, now: float, sentence: str, *, alone: bool) -> list[str]:
         """Return the lines about one incident: its cause, the recommended action and, if it is ``alone``, its
-        events.
+        events. A ``sentence`` of the story replaces the headline.
         """
         problem = None if incident.current or _is_recovery(incident) else _first_problem(incident)
-        headline, cause = self.headline(incident), self._cause(incident)
+        headline, cause = self._translate(sentence) or self.headline(incident), self._cause(incident)
         lines = [headline if alone else f"{self._format_time(headline_event(incident), now)}  {headline}"]
         if cause and cause not in headline:
             lines.append(self._translate(msg("notification.cause", "Cause: {output}", output=cause)))
@@ -279,7 +301,7 @@ class MessageFormatter:
         return time.strftime("%H:%M" if today else "%Y-%m-%d %H:%M")
 
     def _page_link(self, incident: pb.Incident | None) -> str:
-        page = self._contact.page.rstrip("/")
+        page = "" if self._is_manager_down else self._contact.page.rstrip("/")
         if not page or incident is None:
             return page
         group_path = f"/groups/{quote(incident.group, safe='')}" if incident.group else ""
@@ -321,8 +343,25 @@ def subject_with_severity(incident: pb.Incident, subject: str) -> str:
     if severity == Severity.NORMAL:
         return msg("notification.title_info", "[Info] {subject}", subject=subject)
     if severity == Severity.WARNING:
-        return msg("notification.title_warning", "[Warning] {subject}", subject=subject)
+        return _as_warning(subject)
     return msg("notification.title_critical", "[Critical] {subject}", subject=subject)
+
+
+def _as_warning(subject: str) -> str:
+    return msg("notification.title_warning", "[Warning] {subject}", subject=subject)
+
+
+def _list_untold(incidents: Sequence[pb.Incident], story: ServerStory | None) -> Iterator[pb.Incident]:
+    """Yield the incidents without what the story has already told."""
+    told = {id(item) for part in (story.groups if story else ()) if part.is_complete for item in part.incidents}
+    has_lost_node = story is not None and any(headline_event(item).reason == "NodeLost" for item in incidents)
+    for incident in incidents:
+        if id(incident) in told:
+            rest = [event for event in incident.events if event.type != Severity.NORMAL]
+            if rest := [event for event in rest if event.reason not in LOSS_EFFECTS]:
+                yield pb.Incident(group=incident.group, labels=incident.labels, grade=incident.grade, events=rest)
+        elif not (has_lost_node and _is_about_missing_peer(incident)):  # The node's incident says the same.
+            yield incident
 
 
 def _chronological_key(incident: pb.Incident) -> tuple[int, int]:
@@ -341,11 +380,13 @@ def _is_recovery(incident: pb.Incident) -> bool:
 
 def _importance_sort_key(incident: pb.Incident) -> tuple[int | bool, ...]:
     """Order incidents for the subject: problems before all-clears, then by severity, outages and failovers first."""
-    is_outage = headline_event(incident).reason in manager_event_reasons.SEVERITIES and not incident.group
+    is_outage = headline_event(incident).reason in manager_event_reasons.SEVERITIES and not (
+        incident.group or incident.node
+    )
     is_problem = not _is_recovery(incident) and incident.grade != Severity.NORMAL
     return (
         is_problem, severity_rank(_shown_severity(incident)), not incident.current, is_outage, is_urgent(incident),
-        not incident.over, bool(incident.group),
+        not incident.over, bool(incident.group), incident.node != manager_event_reasons.MANAGER_SUBJECT,
     )  # fmt: skip
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from hasys.manager.notifications.manager_event_reasons import CLUSTER_REACHABLE, MAJORITY_RESTORED
+from hasys.manager.notifications.manager_event_reasons import CLUSTER_REACHABLE, GROUP_RECOVERED, MAJORITY_RESTORED
 from hasys.v1 import objects_pb2 as objects
 
 
@@ -25,7 +25,7 @@ class Work(StrEnum):
     COPY = "copy"
     """A replica receives its data after other work."""
     RECOVERY = "recovery"
-    """The node or the cluster has just returned."""
+    """The node, the group or the cluster has just returned."""
 
 
 SETTLE_SECONDS = 120.0
@@ -83,4 +83,4 @@ def _effect_of(event: objects.Event) -> tuple[Work | None, tuple[Work, ...]]:
             return Work.CHANGE, ()
         case "FailoverStarted" | "StartFailed" | "ResourceFailed":
             return None, (Work.CHANGE, Work.COPY)
-    return Work.RECOVERY if event.reason in (MAJORITY_RESTORED, CLUSTER_REACHABLE) else None, ()
+    return Work.RECOVERY if event.reason in (MAJORITY_RESTORED, CLUSTER_REACHABLE, GROUP_RECOVERED) else None, ()

@@ -1,29 +1,51 @@
-"""Tell the loss or the return of a server, and what it means for the groups, in a few sentences."""
+"""Tell the loss or the return of a server, and what it means for the groups, in the words of ``hasys status``."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.service_state import is_serving
 from hasys.manager.notifications import manager_event_reasons as observed
-from hasys.manager.notifications.incidents import failover_success_event, headline_event
+from hasys.manager.notifications.incidents import REDUNDANCY_PROBLEMS, failover_success_event, headline_event
+from hasys.manager.notifications.redundancy import describe_lack, lacks_redundancy
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
+from hasys.model.display_name import get_display_name
 from hasys.model.event_catalog import Severity
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
 _GROUP_REASONS = (*observed.GROUP_ALERTS, observed.GROUP_RECOVERED, "FailoverStarted")
+LOSS_EFFECTS = ("FailoverStarted", "OathSworn", observed.GROUP_WITHOUT_MAJORITY, *REDUNDANCY_PROBLEMS)
+"""The warnings that a sentence about a serving group covers."""
+_MAX_NAMES = 3
+"""A sentence has room for so many groups in a subject. Further groups get another sentence."""
+
+GroupViews = Mapping[str, Sequence[api.GroupView]]
+"""The current groups of each cluster."""
+
+
+class GroupSentence(NamedTuple):
+    """An untranslated sentence about one group, or about several that have fared alike."""
+
+    incidents: list[pb.Incident]
+    text: str
+    is_complete: bool = False
+    """Whether it tells all effects of the server's loss, so that these need no further lines."""
 
 
 class ServerStory(NamedTuple):
-    """The untranslated sentences about the servers, and the incident and sentence of each affected group."""
+    """The untranslated sentences about the servers, each with its incident, and those about the affected groups."""
 
-    servers: list[str]
-    groups: list[tuple[pb.Incident, str]]
+    servers: list[tuple[pb.Incident, str]]
+    groups: list[GroupSentence]
 
 
-def build_server_story(incidents: Sequence[pb.Incident], format_time: Callable[[float], str]) -> ServerStory | None:
+def build_server_story(
+    incidents: Sequence[pb.Incident], views: GroupViews, format_time: Callable[[float], str]
+) -> ServerStory | None:
     """Return the story of these incidents, of which the first is the most important, or None if they have none."""
     related = [item for item in incidents if item.cluster == incidents[0].cluster and not item.current]
     heads = [(item, headline_event(item)) for item in related]
@@ -35,14 +57,42 @@ def build_server_story(incidents: Sequence[pb.Incident], format_time: Callable[[
     else:
         losses = ((item, event) for item, event in heads if event.reason == "NodeLost" and not item.over)
         servers = [(item, _describe_loss(event, format_time)) for item, event in losses]
-    groups = [(item, text) for item, event in heads if item.group and (text := _describe_group(item, event))]
-    sentences = [text for _, text in servers]
+    current = () if whole.reason in observed.RECOVERIES else views.get(incidents[0].cluster, ())
+    groups = _describe_groups(heads, {view.name: view for view in current})
+    told = [*(item for item, _ in servers), *(item for sentence in groups for item in sentence.incidents)]
     if whole.reason in observed.SEVERITIES:
-        sentences = sentences or [get_prose(whole, "message")]
-        servers += [(item, "") for item, event in heads if event is whole]
+        told.append(own := next(item for item, event in heads if event is whole))
+        servers = servers or [(own, get_prose(whole, "message"))]
     elif not (servers and groups):
         return None
-    return ServerStory(sentences, groups) if any(item is incidents[0] for item, _ in (*servers, *groups)) else None
+    return ServerStory(servers, groups) if any(item is incidents[0] for item in told) else None
+
+
+def find_unprotected_groups(incidents: Sequence[pb.Incident], views: GroupViews) -> list[api.GroupView]:
+    """Return the groups that keep these incidents, which only end problems, from being an all-clear."""
+    if any(
+        headline_event(item).reason in (observed.MAJORITY_RESTORED, observed.CLUSTER_REACHABLE) for item in incidents
+    ):
+        return []  # Such an alert was raised together with the state of each group.
+    return [
+        view
+        for cluster, groups in views.items()
+        for view in filter(lacks_redundancy, groups)
+        if any(_suggests_redundancy(item, view) for item in incidents if item.cluster == cluster)
+    ]
+
+
+def _suggests_redundancy(incident: pb.Incident, view: api.GroupView) -> bool:
+    """Return whether the incident tells of the return of the group's node or replica, or of the end of its failover."""
+    event = headline_event(incident)
+    if incident.group != view.name:
+        return event.reason == "NodeReady" and incident.node in view.nodes
+    if event.reason == "GroupRunning" and _has_failed_over(view):
+        return (
+            event.time.ToMilliseconds()
+            <= view.failover.time.ToMilliseconds() + view.failover.took.ToMilliseconds() + 1000
+        )
+    return event.reason == "PartnerJoined" and not incident.over
 
 
 def describe_failover(group: str, node: str, seconds: float) -> str:
@@ -61,6 +111,65 @@ def _describe_return(event: objects.Event) -> str:
 
 def _describe_loss(event: objects.Event, format_time: Callable[[float], str]) -> str:
     return msg("alert.node_down_since", "{node} is down since {time}", node=event.node, time=format_time(_began(event)))
+
+
+def _describe_groups(
+    heads: Sequence[tuple[pb.Incident, objects.Event]], views: Mapping[str, api.GroupView]
+) -> list[GroupSentence]:
+    """Return the sentences about the groups that are in trouble, then those about the groups that serve."""
+    sentences = []
+    alike: dict[tuple[bool, str, bool, str], list[pb.Incident]] = {}
+    for item, event in heads:
+        view = views.get(item.group, api.GroupView())
+        if _serves_despite_loss(item, event, view):
+            key = not _has_failed_over(view), view.active, _lacks_standby(view), get_display_name(item.labels)
+            alike.setdefault(key, []).append(item)
+        elif event.reason == observed.GROUP_NOT_REDUNDANT:  # The cause would not fit into a subject.
+            text = describe_lack(api.GroupView(name=item.group, active=event.node))
+            sentences.append(GroupSentence([item], concat(text, ".")))
+        elif item.group and (text := _describe_group(item, event)):
+            sentences.append(GroupSentence([item], concat(text, ".")))
+    for key in sorted(alike):
+        items = sorted(alike[key], key=lambda item: item.group)
+        for part in (items[start : start + _MAX_NAMES] for start in range(0, len(items), _MAX_NAMES)):
+            own = [views[item.group] for item in part]
+            sentences.append(GroupSentence(part, _describe_service(own), _lacks_standby(own[0])))
+    return sentences
+
+
+def _serves_despite_loss(incident: pb.Incident, headline: objects.Event, view: api.GroupView) -> bool:
+    """Return whether the group's current state tells the same as its incident."""
+    if not is_serving(view) or view.forced or view.seats:
+        return False
+    if failover_success_event(incident) is not None and headline.reason == "GroupRunning":
+        return _has_failed_over(view)
+    return headline.reason in (observed.GROUP_WITHOUT_MAJORITY, *REDUNDANCY_PROBLEMS)
+
+
+def _has_failed_over(view: api.GroupView) -> bool:
+    return view.failover.HasField("took") and view.failover.node == view.active
+
+
+def _lacks_standby(view: api.GroupView) -> bool:
+    return "Standby" not in view.nodes.values()
+
+
+def _describe_service(views: Sequence[api.GroupView]) -> str:
+    first, names = views[0], ", ".join(view.name for view in views)
+    verb, subject = ("is", "It has") if len(views) == 1 else ("are", "They have")
+    if _has_failed_over(first):
+        text = msg(
+            "headline.failed_over",
+            "{names} failed over to {node} in {seconds} s and {en_is} running.",
+            names=names,
+            node=first.active,
+            seconds=max(1, *(round(view.failover.took.ToNanoseconds() / 1e9) for view in views)),
+            en_is=verb,
+        )
+    else:
+        text = msg("headline.serving", "{names} {en_is} running on {node}.", names=names, node=first.active, en_is=verb)
+    no_standby = msg("headline.no_standby", "{en_subject} no Standby.", en_subject=subject)
+    return concat(text, " ", no_standby) if _lacks_standby(first) else text
 
 
 def _describe_group(incident: pb.Incident, headline: objects.Event) -> str:

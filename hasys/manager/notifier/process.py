@@ -23,6 +23,7 @@ from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.notifications import manager_event_reasons
+from hasys.manager.notifications.alert_conditions import find_silent_members
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.planned_work import LIMIT_SECONDS, SETTLE_SECONDS, Work
@@ -30,7 +31,7 @@ from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier import manager_and_peer_connections
 from hasys.manager.notifier.protocol import Invitation, ca_digest, parse_token
-from hasys.manager.notifier.sender_selection import SenderCoordinator
+from hasys.manager.notifier.sender_selection import SENDER_TIMEOUT_SECONDS, SenderCoordinator
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Refused, Unavailable
@@ -173,6 +174,7 @@ class FallbackNotifier:
         self._allowed_absence = MANAGER_TIMEOUT_SECONDS
         self._saved: dict[str, bytes] = {}
         self.coordinator = SenderCoordinator(invitation.name, dispatcher, [cluster], monotonic)
+        dispatcher.is_manager_down = lambda: monotonic() - self._manager_seen >= SENDER_TIMEOUT_SECONDS
         self.peers = pb.NotifierSettings()
         """The part of the settings that names the other notifiers."""
         with suppress(FileNotFoundError, DecodeError):  # The manager sends the peers again.
@@ -243,7 +245,10 @@ class FallbackNotifier:
 
     def on_manager_failure(self, reason: str) -> None:
         absence = self._monotonic() - self._manager_seen
-        if self._has_planned_work_on_manager_node():  # After a boot, the manager may start later than its node.
+        # After a boot, the manager may start later than its node.
+        if self._find_manager_nodes().intersection(find_silent_members(self._cluster)):  # The server has an alert.
+            self._allowed_absence = absence + SETTLE_SECONDS
+        elif self._has_planned_work_on_manager_node():
             self._allowed_absence = min(absence + SETTLE_SECONDS, LIMIT_SECONDS[Work.SHUTDOWN])
         if absence >= self._allowed_absence and not self._has_open_manager_alert():
             self._report_manager_reachability(
@@ -256,10 +261,14 @@ class FallbackNotifier:
                 reason,
             )
 
+    def _find_manager_nodes(self) -> set[str]:
+        """Return the member that the manager's URL names, if any."""
+        host = urlsplit(self._invitation.url).hostname
+        return {node.name for node in self._cluster.state.nodes() if host in (node.name, *node.addresses)}
+
     def _has_planned_work_on_manager_node(self) -> bool:
         """Return whether the manager's URL names a member that was drained or has shut down gracefully."""
-        host = urlsplit(self._invitation.url).hostname
-        names = {node.name for node in self._cluster.state.nodes() if host in (node.name, *node.addresses)}
+        names = self._find_manager_nodes()
         return any(
             item.incident.node in names and item.work.keys() & {Work.DRAIN, Work.SHUTDOWN}
             for item in self._dispatcher.store.aggregators_of(self._cluster.id)

@@ -140,11 +140,12 @@ class SenderCoordinator:
                     self._open_alerts.add(subject)
 
     def _clears_own_alert(self, entry: OutboxEntry) -> bool:
-        """Return whether the entry reports the recovery from an alert that this process has sent.
+        """Return whether the entry reports the full or partial recovery from an alert that this process has sent.
 
         A superior that was down during the outage never observed it, so it would not report the recovery.
         """
-        recovers = any(event.reason in manager_event_reasons.RECOVERIES for event in entry.incident.events)
+        reasons = (*manager_event_reasons.RECOVERIES, manager_event_reasons.GROUP_NOT_REDUNDANT)
+        recovers = any(event.reason in reasons for event in entry.incident.events)
         return recovers and _subject_digest(entry.contact, entry.incident) in self._open_alerts
 
     def _was_delivered_by_other_sender(self, entry: OutboxEntry) -> bool:

@@ -35,7 +35,7 @@ def test_surviving_members_send_alerts_when_manager_dies_with_its_node() -> None
         failover = receiver.wait("FailoverStarted", first_fault_time)
         print(f"failover alert after {failover.received - first_fault_time:.1f} s: {failover.subject}")
         assert has_message(failover.body["text"], "notification.sent_by_notifier", node="n2")
-        receiver.wait("ManagerUnreachable", first_fault_time)
+        assert has_message(failover.subject, "headline.no_standby")
         assert [alert.sender for alert in receiver.since(first_fault_time, "FailoverStarted")] == [n2]
 
         second_fault_time = time.monotonic()
@@ -49,4 +49,4 @@ def test_surviving_members_send_alerts_when_manager_dies_with_its_node() -> None
         lab.power_on("n2")
         manager.restart()
         assert receiver.wait("MajorityRestored", second_fault_time).sender == witness
-        receiver.wait("ManagerReachable", second_fault_time)
+        assert not receiver.since(first_fault_time, "ManagerUnreachable")

@@ -31,7 +31,7 @@ _ALL_CLEAR = {"Critical": _NONE, "OK": _SOME}
 _TAKEOVERS = ("gateway", "arbiter")
 """Under these policies, the survivor has told of its start, which the return of the peer must not repeat."""
 _MANAGER_MISSED_SECONDS = 25.0
-"""The time after which a fallback notifier has reported that the manager is unreachable."""
+"""The time after which a fallback notifier would report a manager whose server still runs."""
 _PROGRAM_ARGUMENT = f"{PATH}/journal"
 
 
@@ -49,7 +49,7 @@ def _lose_active(stage: Stage) -> Effect:
     stage.active = target
     return Effect(
         (_about_node("NodeLost", source), Incident("FailoverStarted", GROUP, (source, target))),
-        _WARNINGS if stage.manager.machine.name == source else _ONE_WARNING,  # The manager is missed too.
+        _ONE_WARNING,
         route=Route("failover", source, target),
         is_outage=True,
     )
@@ -93,7 +93,7 @@ def witness_stays_away(stage: Stage) -> Effect:
 
 def manager_stays_away(stage: Stage) -> Effect:
     pause(_MANAGER_MISSED_SECONDS)
-    return Effect(mails={"Critical": _NONE})
+    return Effect(mails=_NO_ALARM)
 
 
 def survivor_reboots(stage: Stage) -> Effect:

@@ -215,6 +215,20 @@ async def test_notifier_that_reported_outage_reports_recovery_after_restart(send
     ]
 
 
+async def test_notifier_that_reported_an_outage_also_says_that_redundancy_is_missing(senders: Senders) -> None:
+    senders.manager.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning", groups=["web"]))
+    await senders.run(1)
+    senders.dead.add(MANAGER_SENDER)
+    senders.set_status(without_majority("n1"))
+    await senders.run(30)
+    senders.set_status(status := with_majority(term=2, epoch=2))
+    status.groups[0].nodes["n2"] = "NotReady"
+    await senders.start(MANAGER_SENDER)
+    assert await senders.run(80) == [("n1", "[Warning] web is running on n1, but is not redundant - factory")]
+    status.groups[0].redundant = True
+    assert await senders.run(10) == [("n1", "[OK] web on n1 is redundant again - factory")]
+
+
 async def test_manager_outage_and_return_are_each_reported_once(senders: Senders) -> None:
     senders.manager.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning"))
     await senders.run(1)

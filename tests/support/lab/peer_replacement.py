@@ -216,14 +216,18 @@ def peer_of(node: str) -> str:
 
 @contextmanager
 def running_pair(
-    policy: str, *options: str, has_database: bool = True, before_start: Callable[[Cluster], object] = lambda _: None
+    policy: str,
+    *options: str,
+    has_database: bool = True,
+    before_start: Callable[[Cluster], object] = lambda _: None,
+    profile: str = "",
 ) -> Iterator[Pair]:
     """Yield a pair whose groups run on n1, are in sync, and are being written to. No policy means a witness."""
     with lab_or_skip() as lab:
         if policy:
-            cluster = Cluster(lab, witness=None, profile="fast", options=("--policy", policy, *options))
+            cluster = Cluster(lab, witness=None, profile=profile or "fast", options=("--policy", policy, *options))
         else:
-            cluster = Cluster(lab, profile="default", options=options)
+            cluster = Cluster(lab, profile=profile or "default", options=options)
         before_start(cluster)
         pair = Pair(cluster, has_database=has_database)
         for node in cluster.nodes:

@@ -12,6 +12,7 @@ const REASONS = [
   'GroupDown',
   'GroupUnknown',
   'GroupWithoutMajority',
+  'GroupNotRedundant',
   'GroupRecovered',
 ]
 const LIMIT = 20

@@ -29,6 +29,7 @@ _ENDED_BY = {
     "MajorityRestored": _CLUSTER_ALERTS,
     "ClusterHeard": _CLUSTER_ALERTS,
     "GroupRecovered": _OBSERVED,
+    "GroupNotRedundant": _OBSERVED,
     "GroupRunning": (*_OBSERVED, "GroupBlocked", "GroupFailed"),
 }
 """The alerts about an outage, by the reason that ends them."""

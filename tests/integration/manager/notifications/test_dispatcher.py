@@ -52,7 +52,7 @@ async def test_loss_of_node_with_many_groups_sends_one_message(world: Notificati
     assert others == []
     assert message.subject.endswith(" g0 failed over to n2 in 1 s and is running. Groups in all: 40. - factory")
     assert message.text.startswith("n1 is down since 12:00.")
-    assert "12:00:01  n1 is lost: silent for 1 s\n" in message.text
+    assert "12:00:01  n1 is down since 12:00\nCause: silent for 1 s\n" in message.text
 
 
 async def test_normal_events_send_no_message(world: NotificationHarness) -> None:

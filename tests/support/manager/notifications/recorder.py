@@ -10,14 +10,15 @@ import gzip
 import json
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from google.protobuf.json_format import MessageToDict
 
 from hasys.lab import booted
-from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest
+from hasys.lab.cluster import CommandFailed, address_manifest, application_manifest, group_manifest
+from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.v1 import api_pb2 as api
@@ -25,6 +26,7 @@ from hasys.v1 import objects_pb2 as objects
 from tests.support.databases.restore import backed_up_database
 from tests.support.lab import replicated_directory
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.peer_replacement import running_pair
 from tests.support.lab.router import GATEWAY_OPTIONS, Router
 from tests.support.manager.notifications.replay import RECORDINGS
 
@@ -75,11 +77,14 @@ class Recorder:
         return ("n1", "n2") if self.cluster.wait_running(self.group) == "n1" else ("n2", "n1")
 
     @contextmanager
-    def scenario(self, name: str) -> Iterator[None]:
-        """Record the block, and the return to a healthy cluster after it."""
+    def scenario(self, name: str, settle: Callable[[], object] | None = None) -> Iterator[None]:
+        """Record the block, and the return to a healthy cluster after it, for which ``settle`` waits."""
         begin = time.time()
         yield
-        self.cluster.settle(self.group, redundant=self.cluster.witness is not None, timeout=TIMEOUT_SECONDS)
+        if settle is None:
+            self.cluster.settle(self.group, redundant=self.cluster.witness is not None, timeout=TIMEOUT_SECONDS)
+        else:
+            settle()
         time.sleep(TAIL_SECONDS)
         records = [json.loads(line) for line in self._log.read_text().split("\n")[:-1]]
         initial = [{**record, "at": begin} for record in records if record["at"] < begin and "status" in record][-1:]
@@ -150,6 +155,34 @@ def _record_pair() -> None:
             time.sleep(OUTAGE_SECONDS)
 
 
+def _record_replacement() -> None:
+    """Replace the Active of two groups with a server on which the program of ``web`` is missing at first."""
+
+    def mount_programs(machine: Machine) -> Path:
+        (programs := machine.disk / "programs").mkdir()
+        machine.run("mount", "--bind", str(programs), "/mnt")
+        return programs / "sleep"
+
+    with running_pair(
+        *GATEWAY_OPTIONS[1:], has_database=False, before_start=lambda c: Router(c.lab), profile="wan"
+    ) as pair:
+        for machine in pair.machines.values():
+            mount_programs(machine).symlink_to("/bin/sleep")
+        web = group_manifest("web") + address_manifest("10.77.0.101/24")
+        pair.cluster.apply(web + application_manifest(["/mnt/sleep", "infinity"]))
+        pair.cluster.wait_redundant("web", TIMEOUT_SECONDS)
+        pair.groups = ("shop", "web")
+        with Recorder(pair.cluster, "pair", "shop").scenario("replacement", lambda: pair.wait_in_sync("n2")):
+            pair.lose("n1")
+            time.sleep(OUTAGE_SECONDS)
+            program = mount_programs(new := pair.add_machine("new", 3))
+            process, token = pair.start_replacement("n1", new.spec.host)
+            pair.join(new, "n1", token)
+            time.sleep(2 * OUTAGE_SECONDS)
+            program.symlink_to("/bin/sleep")
+            pair.finish_replacement(process)
+
+
 def _record_postgresql() -> None:
     with backed_up_database("--full-every", "0s") as database:
         recorder = Recorder(database.cluster, "postgresql", "db")
@@ -175,6 +208,7 @@ LAYOUTS = {
     "systemd": _record_systemd,
     "witness": _record_witness,
     "pair": _record_pair,
+    "replacement": _record_replacement,
     "postgresql": _record_postgresql,
 }
 
