@@ -26,5 +26,5 @@ def test_alerts_continue_after_the_manager_is_protected(servers: Servers, page: 
         count = len(mailbox.mails)
         n1.power_off()
         until(
-            lambda: any("n1 is lost" in mail.get_content() for mail in mailbox.mails[count:]), WAIT_SECONDS, "an alert"
+            lambda: any("n1 is down" in mail.get_content() for mail in mailbox.mails[count:]), WAIT_SECONDS, "an alert"
         )
