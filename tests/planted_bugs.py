@@ -60,6 +60,16 @@ PAST_FAULTS = {
             "integration/guard/test_softdog.py",
         ),
     ),
+    "two-sides-merged-silently": Fault(
+        "Unreleased",
+        "After a split brain, the status said 'in sync' although acknowledged writes had left the service.",
+        Bug(
+            "directories/protocol/receiver_session.py",
+            "self._owner.on_acknowledged_alone(since)",
+            "pass",
+            "sim/test_paused_active.py",
+        ),
+    ),
     "paused-node-writes-shared-disk": Fault(
         "0.6.0",
         "A virtual machine that was paused past a failover overwrote synced data on a shared disk when it resumed.",

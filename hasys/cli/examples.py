@@ -214,6 +214,10 @@ EXAMPLES: dict[str, list[str]] = {
     "data quarantine list": ["hasys data quarantine list", "hasys node exec n2 -- hasys data quarantine list"],
     "data quarantine inspect": ["hasys data quarantine inspect ID"],
     "data quarantine export": ["hasys data quarantine export ID /var/tmp/found"],
+    "data quarantine resolve": [
+        "hasys data quarantine resolve shop",
+        "hasys data quarantine resolve shop --keep current",
+    ],
     "data quarantine delete": ["hasys data quarantine delete ID"],
     "data downgrade": ["hasys data downgrade db"],
     "data rebuild": ["hasys data rebuild db n2"],

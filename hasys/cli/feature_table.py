@@ -44,5 +44,9 @@ REPEAT_JOB: Hook[Callable[[Client, str, str, bool], Coroutine[object, object, st
     "hasys.features.protect.workflow.jobs:repeat_job"
 )
 """``hasys retry GROUP JOB``. The flag is ``--dry-run``."""
+KEEP_QUARANTINED: Hook[Callable[[str, Sequence[pb.DivergedWrites], bool, bool], None]] = Hook(
+    "hasys.features.backups.commands.put_back:keep_quarantined"
+)
+"""``hasys data quarantine resolve GROUP --keep quarantined``. The flags are ``--accept-loss`` and ``--yes``."""
 MANAGER_SERVER: Hook[object] = Hook("hasys.manager.server:serve")
 """What ``hasys demo --manager`` will start in a process of its own."""

@@ -8,6 +8,7 @@ from typing import Any
 
 from hasys.api.schema import differences, fence_levels, proofs
 from hasys.api.schema.adoption_records import adoption_phase
+from hasys.api.schema.diverged_writes import explain_unresolved
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
@@ -134,6 +135,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         differences=(summaries := differences.summarize(differences.evaluate(group))),
         compared_with=differences.reference_node(group) if summaries else "",
         failed_proofs=proofs.explain_failures(group, members.values()),
+        divergence=explain_unresolved(group),
         adoption=_adoption_of(group),
         new_data_node=group.metadata.labels.get(NEW_DATA_LABEL, ""),
         **_directory_fields(members, {node.name for node in spec.nodes}),

@@ -24,7 +24,7 @@ from hasys.model.message_codes import NO_REASON, Reason
 from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")
-_LOCAL_FIELDS: dict[str, Any] = {"until": 0, "clock": "", "former_line": "", "added_empty": ()}
+_LOCAL_FIELDS: dict[str, Any] = {"until": 0, "clock": "", "former_line": "", "added_empty": (), "dropped": {}}
 """The fields of a replica's metadata that are not sent to other nodes, with the values that they get on reading."""
 
 

@@ -106,7 +106,7 @@ class Cluster:
         """
         description = f"every member to be ready and {group} to " + ("be redundant" if redundant else "run")
         status = self.wait_now(
-            lambda s: is_ready(s) and runs(s, group) and (not redundant or group_of(s, group)["redundant"]),
+            lambda s: is_ready(s) and runs(s, group) and (not redundant or has_standby(group_of(s, group))),
             timeout,
             description,
         )
@@ -237,7 +237,7 @@ class Cluster:
     def wait_redundant(self, group: str, timeout: float = READY) -> str:
         """Wait until a group runs and another node could take it over, and return its Active node."""
         description = f"group {group} to run and to be redundant"
-        status = self.wait_now(lambda s: runs(s, group) and group_of(s, group)["redundant"], timeout, description)
+        status = self.wait_now(lambda s: runs(s, group) and has_standby(group_of(s, group)), timeout, description)
         return str(group_of(status, group)["active"])
 
     def wait_known_connections(self, node: str, address: str, count: int, timeout: float = READY) -> None:
@@ -299,6 +299,11 @@ def hasys_command() -> list[str]:
 def is_ready(status: Status) -> bool:
     """Return whether there is a quorum and every member is ready."""
     return bool(status["cluster"]["quorum"] and status["nodes"] and all(n["state"] == "Ready" for n in status["nodes"]))
+
+
+def has_standby(group: Status) -> bool:
+    """Return whether a group is redundant, or would be after a user's choice between two sides."""
+    return bool(group["redundant"] or (group.get("divergedWrites") and group.get("onlyDifferences")))
 
 
 def runs(status: Status, group: str, active: str | None = None) -> bool:

@@ -374,6 +374,8 @@ class Group:
     compared_with: str = ""
     failed_proofs: Mapping[str, str] = field(default_factory=dict)
     """The cause for each node on which the last proof failed. It affects only the reported redundancy."""
+    divergence: str = ""
+    """Whose diverged writes wait for a user's choice. This too affects only the reported redundancy."""
     adoption: GroupAdoption | None = None
 
     def outdated_data_reason(self, node: str) -> str:

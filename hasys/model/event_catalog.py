@@ -640,6 +640,21 @@ _REASONS = (
         "nodes served.",
     ),
     EventReason(
+        "WritesOutOfService", C, "two sides of {group} have written separately, and these acknowledged writes are "
+        "out of service: {cause}",
+        meaning="The group serves with the data of one side. The other side's node keeps its writes in the quarantine. "
+        "Replication and failover work, but the group is not redundant until a user has chosen a side.",
+        advice="Run `hasys data quarantine resolve GROUP` soon, because clients keep adding to the current data.",
+    ),
+    EventReason(
+        "DivergenceResolved", N, "{actor} has chosen the data of {group}: {cause}",
+        meaning="A user has chosen between the two sides. The data of the other side stays in the quarantine.",
+    ),
+    EventReason(
+        "DivergencePartlyResolved", N, "{actor} has chosen a part of the data of {group}: {cause}",
+        meaning="A user has chosen a side for some writes. `hasys status` lists those that still wait for a choice.",
+    ),
+    EventReason(
         "ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}",
         meaning="Files of a replicated directory changed while hasys was not running on the node, or hasys cannot "
         "rule that out. The replica is compared in full, and files that differ are quarantined.",

@@ -166,6 +166,16 @@ class ReplicaMetadata:
     """The timeline that the replica left because of changes by other programs, if its log has records for them all."""
     added_empty: tuple[str, ...] = ()
     """The directories that were empty here when they were added, until a resync has filled them."""
+    dropped: Mapping[str, int] = field(default_factory=dict, metadata={"omit_empty": True})
+    """For a primary, the Unix time since which it has acknowledged writes without each former member.
+
+    0 stands for a member that lacks only final writes, which no client has seen.
+    """
+
+    def list_drops(self, new: CopySet, time: int) -> dict[str, int]:
+        """Return ``dropped`` for a primary that stores the set ``new`` at this time."""
+        earlier = self.dropped if self.copies.writer == new.writer else {}
+        return {node: earlier.get(node) or time for node in (*self.copies.members, *earlier) if node not in new.members}
 
     def newest_in_sync_set(self, record: CopySet) -> CopySet:
         """Return the newer of this replica's in-sync set and the store's ``record``.
@@ -190,7 +200,9 @@ class ReplicaMetadata:
         """Return whether this replica, on ``node``, has been the primary without the writer of the set ``primary``."""
         copies = self.copies
         was_alone = copies.writer == node and primary.writer not in copies.members and not self.joining
-        return was_alone and (copies.kept or self.line != primary.line)
+        # Otherwise, the primary has got all writes from another member.
+        had_only_replica = len(copies.members) == 1 and bool(self.dropped.get(primary.writer))
+        return was_alone and (copies.kept or had_only_replica or self.line != primary.line)
 
     def has_final_writes(self, record: CopySet) -> bool:
         """Return whether this replica of the primary in ``record`` was stopped without a right, and then flushed.

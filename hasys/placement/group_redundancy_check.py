@@ -27,9 +27,13 @@ STABLE_SECONDS = 5.0
 
 
 def explain_not_redundant(group: Group, view: ClusterView) -> str:
-    """Return why the group would not survive the loss of its node, or "" if it would."""
+    """Return why the group would not survive the loss of its node, or "" if it would.
+
+    Diverged writes count too, because they exist on one node only.
+    """
     return (
         explain_no_takeover(group, view)
+        or group.divergence
         or explain_manual_failover(group, view)
         or _explain_differences(group, view)
         or _explain_failed_proof(group, view)

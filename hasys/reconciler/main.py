@@ -35,6 +35,7 @@ from hasys.model.farm_names import farm_of
 from hasys.model.log_format import change_log_format, log_to_stderr
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.cluster.damage_events import DamageWatcher
+from hasys.reconciler.cluster.divergence_reporter import DivergenceReporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
 from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
 from hasys.reconciler.cluster.store_client import StoreClient, merge_initial_listing
@@ -278,6 +279,7 @@ class Agent(Components):
         self.start(
             self._reboot_handler,
             QuarantineReporter(node, self.quarantine, cache, self.reporter.deliver),
+            DivergenceReporter(node, self.quarantine.divergences, cache, self.store.report_divergence),
             DamageWatcher(self.config, self.reporter.deliver),
         )
         disk_space = DiskSpaceWatcher(self.config.data_dir, self.config.run_dir, self._record_node_event)

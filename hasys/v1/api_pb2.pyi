@@ -1437,6 +1437,27 @@ class ReportRequest(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
+    class DivergencesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___DivergenceReport: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___DivergenceReport | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class EndedRefusalsEntry(_message.Message):
         DESCRIPTOR: _descriptor.Descriptor
 
@@ -1470,6 +1491,7 @@ class ReportRequest(_message.Message):
     DRILLS_FIELD_NUMBER: _builtins.int
     BACKUPS_FIELD_NUMBER: _builtins.int
     RESTORES_FIELD_NUMBER: _builtins.int
+    DIVERGENCES_FIELD_NUMBER: _builtins.int
     ENDED_REFUSALS_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     session: _builtins.str
@@ -1513,6 +1535,10 @@ class ReportRequest(_message.Message):
         """By the name of the group."""
 
     @_builtins.property
+    def divergences(self) -> _containers.MessageMap[_builtins.str, Global___DivergenceReport]:
+        """By the name of the group."""
+
+    @_builtins.property
     def ended_refusals(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """For each group, the epoch of a refused start whose cause has ended."""
 
@@ -1533,11 +1559,12 @@ class ReportRequest(_message.Message):
         drills: _abc.Iterable[_objects_pb2.DrillReport] | None = ...,
         backups: _abc.Mapping[_builtins.str, _objects_pb2.GroupBackupStatus] | None = ...,
         restores: _abc.Mapping[_builtins.str, _objects_pb2.RestoreStatus] | None = ...,
+        divergences: _abc.Mapping[_builtins.str, Global___DivergenceReport] | None = ...,
         ended_refusals: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "patience", b"patience", "sent", b"sent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "certificate_ends", b"certificate_ends", "copies", b"copies", "drills", b"drills", "ended_refusals", b"ended_refusals", "events", b"events", "figures", b"figures", "monitors", b"monitors", "node", b"node", "patience", b"patience", "restores", b"restores", "runs", b"runs", "sent", b"sent", "session", b"session", "statuses", b"statuses"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "certificate_ends", b"certificate_ends", "copies", b"copies", "divergences", b"divergences", "drills", b"drills", "ended_refusals", b"ended_refusals", "events", b"events", "figures", b"figures", "monitors", b"monitors", "node", b"node", "patience", b"patience", "restores", b"restores", "runs", b"runs", "sent", b"sent", "session", b"session", "statuses", b"statuses"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3195,6 +3222,7 @@ class GroupView(_message.Message):
     ROLE_FIELD_NUMBER: _builtins.int
     ADOPTION_FIELD_NUMBER: _builtins.int
     TYPED_REASON_FIELD_NUMBER: _builtins.int
+    DIVERGED_WRITES_FIELD_NUMBER: _builtins.int
     TYPED_ALONE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
@@ -3217,7 +3245,7 @@ class GroupView(_message.Message):
     drill_overdue: _builtins.bool
     """Two scheduled drills were due since the most recent one."""
     only_differences: _builtins.bool
-    """The group is not redundant, only because of `differences`, a failed proof, or a failover that needs a confirmation."""
+    """The group is not redundant only because of `differences`, a proof, `diverged_writes`, or a failover that needs a confirmation."""
     notable_differences: _builtins.int
     """The number of differences that are neither breaking nor accepted."""
     held_by: _builtins.str
@@ -3315,6 +3343,10 @@ class GroupView(_message.Message):
         """The cause that `reason` describes. Absent if the leader runs 0.4.0 or earlier."""
 
     @_builtins.property
+    def diverged_writes(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.DivergedWrites]:
+        """The acknowledged writes that are out of service. The group is not redundant until a user has chosen a side."""
+
+    @_builtins.property
     def typed_alone(self) -> _objects_pb2.TypedReason:
         """The cause that `alone` describes. Absent if the leader runs 0.4.0 or earlier."""
 
@@ -3363,12 +3395,13 @@ class GroupView(_message.Message):
         role: _builtins.str = ...,
         adoption: Global___AdoptionView | None = ...,
         typed_reason: _objects_pb2.TypedReason | None = ...,
+        diverged_writes: _abc.Iterable[_objects_pb2.DivergedWrites] | None = ...,
         typed_alone: _objects_pb2.TypedReason | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "backup", b"backup", "drill", b"drill", "failover", b"failover", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "proof", b"proof", "restore", b"restore", "sandbox", b"sandbox", "since", b"since", "starts_in", b"starts_in", "typed_alone", b"typed_alone", "typed_reason", b"typed_reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover", b"failover", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "starts_in", b"starts_in", "stopped", b"stopped", "typed_alone", b"typed_alone", "typed_reason", b"typed_reason", "uncompared", b"uncompared"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "adoption", b"adoption", "alone", b"alone", "backup", b"backup", "codes", b"codes", "differences", b"differences", "diverged_writes", b"diverged_writes", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover", b"failover", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "proof", b"proof", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "restore", b"restore", "role", b"role", "sandbox", b"sandbox", "seats", b"seats", "since", b"since", "starts_in", b"starts_in", "stopped", b"stopped", "typed_alone", b"typed_alone", "typed_reason", b"typed_reason", "uncompared", b"uncompared"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5566,6 +5599,76 @@ class ConfirmSiteResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ConfirmSiteResponse: _TypeAlias = ConfirmSiteResponse  # noqa: Y015
+
+@_typing.final
+class DivergenceReport(_message.Message):
+    """Lists the diverged writes of a node that the status of their group lacks."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    WRITES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def writes(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.DivergedWrites]: ...
+    def __init__(
+        self,
+        *,
+        writes: _abc.Iterable[_objects_pb2.DivergedWrites] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["writes", b"writes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DivergenceReport: _TypeAlias = DivergenceReport  # noqa: Y015
+
+@_typing.final
+class ResolveDivergenceRequest(_message.Message):
+    """Names the diverged writes for which a user has chosen a side."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    IDS_FIELD_NUMBER: _builtins.int
+    PUT_BACK_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    put_back: _builtins.bool
+    """The caller has put these writes back into service. Otherwise they stay quarantined."""
+    @_builtins.property
+    def ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """From `diverged_writes` in the status of the group."""
+
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        ids: _abc.Iterable[_builtins.str] | None = ...,
+        put_back: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "ids", b"ids", "put_back", b"put_back"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResolveDivergenceRequest: _TypeAlias = ResolveDivergenceRequest  # noqa: Y015
+
+@_typing.final
+class ResolveDivergenceResponse(_message.Message):
+    """Acknowledges the choice."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResolveDivergenceResponse: _TypeAlias = ResolveDivergenceResponse  # noqa: Y015
 
 @_typing.final
 class YieldSiteRequest(_message.Message):

@@ -2098,6 +2098,11 @@ class MaintenanceStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.YieldSiteRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.YieldSiteResponse.FromString,
                 _registered_method=True)
+        self.ResolveDivergence = channel.unary_unary(
+                '/hasys.v1.Maintenance/ResolveDivergence',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ResolveDivergenceRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ResolveDivergenceResponse.FromString,
+                _registered_method=True)
         self.MoveSite = channel.unary_unary(
                 '/hasys.v1.Maintenance/MoveSite',
                 request_serializer=hasys_dot_v1_dot_api__pb2.MoveSiteRequest.SerializeToString,
@@ -2160,6 +2165,13 @@ class MaintenanceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ResolveDivergence(self, request, context):
+        """Records a user's choice between two sides of a group that have both acknowledged writes. It changes no data.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def MoveSite(self, request, context):
         """Switches the cluster over to another site, once no group runs and the data has arrived there.
         """
@@ -2204,6 +2216,11 @@ def add_MaintenanceServicer_to_server(servicer, server):
                     servicer.YieldSite,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.YieldSiteRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.YieldSiteResponse.SerializeToString,
+            ),
+            'ResolveDivergence': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResolveDivergence,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ResolveDivergenceRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ResolveDivergenceResponse.SerializeToString,
             ),
             'MoveSite': grpc.unary_unary_rpc_method_handler(
                     servicer.MoveSite,
@@ -2401,6 +2418,33 @@ class Maintenance:
             '/hasys.v1.Maintenance/YieldSite',
             hasys_dot_v1_dot_api__pb2.YieldSiteRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.YieldSiteResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ResolveDivergence(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Maintenance/ResolveDivergence',
+            hasys_dot_v1_dot_api__pb2.ResolveDivergenceRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ResolveDivergenceResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -726,6 +726,8 @@ class MaintenanceStub:
     """Resolves a conflict in which two sites serve. This site stops serving, and its members replicate the log of the
     other site.
     """
+    ResolveDivergence: _grpc.UnaryUnaryMultiCallable[_api_pb2.ResolveDivergenceRequest, _api_pb2.ResolveDivergenceResponse]
+    """Records a user's choice between two sides of a group that have both acknowledged writes. It changes no data."""
     MoveSite: _grpc.UnaryUnaryMultiCallable[_api_pb2.MoveSiteRequest, _api_pb2.MoveSiteResponse]
     """Switches the cluster over to another site, once no group runs and the data has arrived there."""
 
@@ -752,6 +754,8 @@ class MaintenanceAsyncStub(MaintenanceStub):
     """Resolves a conflict in which two sites serve. This site stops serving, and its members replicate the log of the
     other site.
     """
+    ResolveDivergence: _aio.UnaryUnaryMultiCallable[_api_pb2.ResolveDivergenceRequest, _api_pb2.ResolveDivergenceResponse]  # type: ignore[assignment]
+    """Records a user's choice between two sides of a group that have both acknowledged writes. It changes no data."""
     MoveSite: _aio.UnaryUnaryMultiCallable[_api_pb2.MoveSiteRequest, _api_pb2.MoveSiteResponse]  # type: ignore[assignment]
     """Switches the cluster over to another site, once no group runs and the data has arrived there."""
 
@@ -817,6 +821,14 @@ class MaintenanceServicer(metaclass=_abc_1.ABCMeta):
         """Resolves a conflict in which two sites serve. This site stops serving, and its members replicate the log of the
         other site.
         """
+
+    @_abc_1.abstractmethod
+    def ResolveDivergence(
+        self,
+        request: _api_pb2.ResolveDivergenceRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ResolveDivergenceResponse, _abc.Awaitable[_api_pb2.ResolveDivergenceResponse]]:
+        """Records a user's choice between two sides of a group that have both acknowledged writes. It changes no data."""
 
     @_abc_1.abstractmethod
     def MoveSite(

@@ -599,6 +599,61 @@ class RestoreStatus(_message.Message):
 Global___RestoreStatus: _TypeAlias = RestoreStatus  # noqa: Y015
 
 @_typing.final
+class DivergedWrites(_message.Message):
+    """Describes the writes that one replica has acknowledged alone, and that the replica which serves now lacks."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    RESOURCES_FIELD_NUMBER: _builtins.int
+    SINCE_FIELD_NUMBER: _builtins.int
+    FOUND_FIELD_NUMBER: _builtins.int
+    COMMITS_FIELD_NUMBER: _builtins.int
+    RESOLVED_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    node: _builtins.str
+    """The node that has acknowledged them, and that keeps them in its quarantine."""
+    kind: _builtins.str
+    """ReplicatedDirectory | PostgreSQL"""
+    commits: _builtins.int
+    """For a database: the number of commits. 0 if it is unknown."""
+    resolved: _builtins.bool
+    """A user has chosen a side."""
+    @_builtins.property
+    def resources(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The database, or all of the group's directories."""
+
+    @_builtins.property
+    def since(self) -> _timestamp_pb2.Timestamp:
+        """When these writes began, by the node's clock. Absent if that is unknown."""
+
+    @_builtins.property
+    def found(self) -> _timestamp_pb2.Timestamp:
+        """When the two sides met, by the node's clock."""
+
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        node: _builtins.str = ...,
+        kind: _builtins.str = ...,
+        resources: _abc.Iterable[_builtins.str] | None = ...,
+        since: _timestamp_pb2.Timestamp | None = ...,
+        found: _timestamp_pb2.Timestamp | None = ...,
+        commits: _builtins.int = ...,
+        resolved: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["found", b"found", "since", b"since"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "found", b"found", "id", b"id", "kind", b"kind", "node", b"node", "resolved", b"resolved", "resources", b"resources", "since", b"since"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DivergedWrites: _TypeAlias = DivergedWrites  # noqa: Y015
+
+@_typing.final
 class GroupBackupInfo(_message.Message):
     """Describes one backup of a group, which is a snapshot in restic."""
 
@@ -1253,6 +1308,7 @@ class GroupStatus(_message.Message):
     COMPARISON_FIELD_NUMBER: _builtins.int
     TYPED_REASON_FIELD_NUMBER: _builtins.int
     REASON_CHECKSUM_FIELD_NUMBER: _builtins.int
+    DIVERGED_WRITES_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     phase: _builtins.str
     """Part of the API contract: Stopped | Starting | Running | Degraded | Stopping | FailingOver | Failed | Blocked"""
@@ -1341,6 +1397,10 @@ class GroupStatus(_message.Message):
     def typed_reason(self) -> Global___TypedReason:
         """The cause that `reason` describes, if it has a kind. Prefer that of GroupView."""
 
+    @_builtins.property
+    def diverged_writes(self) -> _containers.RepeatedCompositeFieldContainer[Global___DivergedWrites]:
+        """The acknowledged writes that have left the service when two sides met. An older leader records none."""
+
     def __init__(
         self,
         *,
@@ -1373,11 +1433,12 @@ class GroupStatus(_message.Message):
         comparison: Global___Comparison | None = ...,
         typed_reason: Global___TypedReason | None = ...,
         reason_checksum: _builtins.int = ...,
+        diverged_writes: _abc.Iterable[Global___DivergedWrites] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "backup", b"backup", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since", "restore", b"restore", "sandbox", b"sandbox", "typed_reason", b"typed_reason"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "reason_checksum", b"reason_checksum", "resources_version", b"resources_version", "restore", b"restore", "sandbox", b"sandbox", "starts_at", b"starts_at", "stuck", b"stuck", "typed_reason", b"typed_reason", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "backup", b"backup", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "diverged_writes", b"diverged_writes", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "reason_checksum", b"reason_checksum", "resources_version", b"resources_version", "restore", b"restore", "sandbox", b"sandbox", "starts_at", b"starts_at", "stuck", b"stuck", "typed_reason", b"typed_reason", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__loss_accepted_epoch: _TypeAlias = _typing.Literal["loss_accepted_epoch"]  # noqa: Y015
     _WhichOneofArgType__loss_accepted_epoch: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch"]  # noqa: Y015

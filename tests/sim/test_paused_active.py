@@ -217,6 +217,8 @@ def assert_quarantined_and_reported(world: ScriptedWorld, loser: str, winner: st
     else:
         node.start_worker()
     node.receiver.on_divergence, node.receiver.keep_whole = diverged_from.append, keep_whole
+    acknowledged_since: list[int] = []
+    node.receiver.on_acknowledged_alone = acknowledged_since.append
     world.store.alone = False
     world.run(10)
     world.wait_until_in_sync()
@@ -224,6 +226,7 @@ def assert_quarantined_and_reported(world: ScriptedWorld, loser: str, winner: st
     assert (world.read_text(loser, loser), world.read_text("common", loser) == f"{loser}a") == ("", False)
     assert {f"{loser}a", f"{loser}b"} <= set(world.backup_text(loser).split())
     assert (set(diverged_from), any(whole_copies)) == ({winner}, True)
+    assert len(set(acknowledged_since)) == 1, "a user is asked about the writes, once"
 
 
 def test_resumed_active_acknowledges_writes_to_a_directory_while_a_takeover_is_unpublished(

@@ -46,6 +46,17 @@ const textsOf = (...parts: Parameters<typeof snapshotOf>) =>
     describeNextStep(alert, i18n),
   ])
 
+test('diverged writes raise one critical alert, which an acknowledgement does not silence', () => {
+  const writes = { node: 'n2', resources: ['db'], commits: 51n, since: timestampFromMs(NOW) }
+  const view = { redundant: false, onlyDifferences: true, divergedWrites: [writes] }
+  expect(textsOf([group('shop', view)])).toEqual([
+    'Acknowledged writes of shop are out of service',
+    `51 commits to db on n2 from ${i18n.time(writes.since)} on.`,
+    t('alert.divergedNext'),
+  ])
+  expect(getAlarmCauses(alertsOf([group('shop', view, acknowledged)]))).toEqual(['shop/diverged'])
+})
+
 test('intentional states raise no alert', () => {
   const groups = [
     group('healthy'),

@@ -391,6 +391,12 @@ class Client(ServerPool):
         path = "/hasys.v1.Maintenance/ConfirmSite"
         return await self.call(path, request, api_pb2.ConfirmSiteResponse, timeout, changes=True)
 
+    async def resolve_divergence(self, group: str, ids: Sequence[str], *, put_back: bool = False) -> None:
+        """Record that a user has chosen a side for these ``diverged_writes`` of the group. This changes no data."""
+        request = api_pb2.ResolveDivergenceRequest(group=group, ids=ids, put_back=put_back)
+        path = "/hasys.v1.Maintenance/ResolveDivergence"
+        await self.call(path, request, api_pb2.ResolveDivergenceResponse, TIMEOUT, changes=True)
+
     async def yield_site(self, *, timeout: float = TIMEOUT) -> api_pb2.YieldSiteResponse:
         """Make this site yield to another site that has taken over. Raise ``Refused`` if no other site is serving."""
         request = api_pb2.YieldSiteRequest()

@@ -193,6 +193,7 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         **(pick_fields(group, "maintenance", "in_maintenance") if group.in_maintenance else {}),
         **({"differences": dict(sorted(group.differences.items()))} if group.differences else {}),
         **({"onlyDifferences": True} if group.only_differences else {}),
+        **({"divergedWrites": [*map(_diverged_json, group.diverged_writes)]} if group.diverged_writes else {}),
         **({"notableDifferences": group.notable_differences} if group.notable_differences else {}),
         **({"uncompared": list(group.uncompared)} if group.uncompared else {}),
         **({"drill": drill_json(group.drill)} if group.HasField("drill") else {}),
@@ -203,6 +204,15 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         "resources": [_resource_json(resource) for resource in group.resources],
         "monitors": _monitors_json(group.monitors),
         **({"seats": [_instance_json(instance) for instance in group.seats]} if group.seats else {}),
+    }
+
+
+def _diverged_json(writes: pb.DivergedWrites) -> dict[str, Any]:
+    return {
+        **pick_fields(writes, "id", "node", "kind", "commits"),
+        "resources": list(writes.resources),
+        "since": format_time(writes.since) if writes.HasField("since") else "",
+        "found": format_time(writes.found),
     }
 
 

@@ -20,7 +20,7 @@ from hasys.api.schema.node_steps.replies import (
 from hasys.api.schema.proofs import proof_monitors
 from hasys.api.schema.prose_fields import clear_codes, clear_codes_if_too_large, replace_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time, seconds
-from hasys.api.server import proof_updates
+from hasys.api.server import divergence_updates, proof_updates
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
 from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.model.coded_messages import msg
@@ -134,6 +134,9 @@ def plan_report_mutations(
         mutations += _restore_mutations(request.node, group, restore, machine)
     for group, epoch in request.ended_refusals.items():
         mutations += _ended_refusal_mutations(request.node, group, epoch, machine)
+    for group, diverged in request.divergences.items():
+        if request.node in _group_node_names(group, machine):
+            mutations += divergence_updates.plan_addition(request.node, group, diverged.writes, machine, receipt.clock)
     node = machine.get(Ref("Node", "", request.node))
     if node is not None:
         new = copy_object(node)

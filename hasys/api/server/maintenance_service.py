@@ -13,12 +13,14 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
 from hasys.api.schema.proofs import forget_node, proof_monitors
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.api.server import divergence_updates
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.lone_leader import require_connected_leader
 from hasys.api.server.policy_change_requests import PolicyChangePlanner
 from hasys.api.server.resources_service import retry_write_on_errors
 from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTERS, RAFT_PORT, Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
+from hasys.config.state.divergences import DivergenceIndex
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
 from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
@@ -381,7 +383,24 @@ class MaintenanceService:
                     msg("feature.site_yield", "yielding to another site"), cluster_level.SITE_TAKEOVER
                 )
             )
-        return api_pb2.YieldSiteResponse(to=self._engine.yield_to_site())
+        successor = self._engine.yield_to_site()
+        with suppress(OSError):  # The user is then asked once more. An await would let this process stop first.
+            DivergenceIndex(self._config.data_dir).note_yield(now().seconds)
+        return api_pb2.YieldSiteResponse(to=successor)
+
+    async def resolve_divergence(
+        self, request: api_pb2.ResolveDivergenceRequest, call: CallContext
+    ) -> api_pb2.ResolveDivergenceResponse:
+        """Record a user's choice between two sides of a group. Raise ``NotFound`` for writes that it does not have."""
+        call.caller.require_admin(msg("permission.resolve", "choose which replica's data to keep"))
+
+        async def write(attempt: int) -> None:
+            mutations = divergence_updates.plan_resolution(request, call.caller.actor, self._machine, self._writer.name)
+            if mutations:
+                await self._writer.write(call, mutations, part=attempt)
+
+        await retry_write_on_errors(write, Conflict)
+        return api_pb2.ResolveDivergenceResponse()
 
     async def move_site(self, request: api_pb2.MoveSiteRequest, call: CallContext) -> api_pb2.MoveSiteResponse:
         """Switch over to the site of the given member. Raise ``Refused`` if the member cannot lead there."""

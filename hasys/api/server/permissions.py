@@ -182,6 +182,9 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
         msg("permission.confirm_site", "confirm that no other site is serving")
     ),
     ("Maintenance/YieldSite", ""): _admin_rule(msg("permission.yield_site", "yield to another site")),
+    ("Maintenance/ResolveDivergence", ""): _admin_rule(
+        msg("permission.resolve", "choose which replica's data to keep")
+    ),
     ("Maintenance/MoveSite", ""): _admin_rule(msg("permission.move_site", "switch over to another site")),
 }
 """The rule for each pair of ``Service/Method`` and subject.

@@ -15,6 +15,7 @@ from typing import NoReturn
 import click
 
 from hasys.api.schema.adoption_view import is_with_other_manager
+from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.api.schema.service_state import has_blocked_writes, is_competing, is_lone_survivor, list_lost_nodes
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
@@ -22,7 +23,7 @@ from hasys.cli.current_status import complete_status
 from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import format_overdue_drill
 from hasys.cli.output.proof_report import is_drill_refuted
-from hasys.cli.output.status_headline import describe_service, is_starting_alone, lacks_standby
+from hasys.cli.output.status_headline import describe_divergence, describe_service, is_starting_alone, lacks_standby
 from hasys.model import compat
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.message_codes import Code
@@ -49,13 +50,15 @@ class MonitoringPluginStatus(IntEnum):
 def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[MonitoringPluginStatus, str]]:
     """Yield the severity and description of each problem in the cluster.
 
-    A problem is critical if a group does not serve its clients.
+    A problem is critical if a group does not serve its clients, or lacks writes that it has acknowledged to them.
     """
     if not status.cluster.quorum and not (status.groups and is_lone_survivor(status)):
         # A store that has restarted without a majority may not know the groups that are down.
         level = MonitoringPluginStatus.WARNING if status.groups else MonitoringPluginStatus.CRITICAL
         yield level, "no majority: failover is not possible"
     for group in status.groups:
+        if group.diverged_writes:
+            yield MonitoringPluginStatus.CRITICAL, describe_divergence(group, format_time).removesuffix(".")
         if group.stopped:
             continue
         if is_with_other_manager(group):
@@ -68,7 +71,7 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
             yield MonitoringPluginStatus.WARNING, f"{group.name} is {group.phase}{detail}"
         elif not group.redundant and lacks_standby(group) and list_lost_nodes(status):
             yield MonitoringPluginStatus.WARNING, describe_service([group]).removesuffix(".")
-        elif not group.redundant:
+        elif not group.redundant and not (group.diverged_writes and group.only_differences):
             yield (
                 MonitoringPluginStatus.WARNING,
                 f"{group.name} would not survive the loss of its node: {group.alone or 'no other node'}",

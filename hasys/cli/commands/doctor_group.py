@@ -6,7 +6,7 @@ import click
 
 from hasys.api.schema.proofs import ProofOutcome
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_time_conversion import format_elapsed
+from hasys.api.schema.protobuf_time_conversion import format_elapsed, format_time
 from hasys.api.schema.service_state import (
     is_lone_survivor,
     is_serving,
@@ -25,6 +25,7 @@ from hasys.cli.output.cluster_status_tables import NOT_REDUNDANT, format_no_quor
 from hasys.cli.output.drill_report import format_drill_summary, format_overdue_drill
 from hasys.cli.output.printing import make_time_formatter, output_option
 from hasys.cli.output.proof_report import format_proof_notes, repeats_proof
+from hasys.cli.output.status_headline import describe_divergence
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
@@ -77,6 +78,9 @@ def _check_service(group: api.GroupView, status: api.StatusResponse) -> Finding:
     if not is_serving(group) or not group.active:
         command = "start" if group.stopped else "recover" if needs_recovery(group, status) else "status"
         return Finding(BAD, "service", reason or group.phase, _advise(f"hasys {command} {group.name}"))
+    if group.diverged_writes:
+        found = describe_divergence(group, format_time)
+        return Finding(BAD, "service", found, _advise(f"hasys data quarantine resolve {group.name}"))
     nodes = ", ".join(sorted(node for node, role in group.nodes.items() if role == "Active")) or group.active
     found = msg(
         "placement.phase_on_node", "{group} is {phase} on {node}", group=group.name, phase=group.phase, node=nodes

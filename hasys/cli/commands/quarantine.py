@@ -1,6 +1,6 @@
-"""``hasys data quarantine``: list, inspect, export and delete the data that this node has quarantined.
+"""``hasys data quarantine``: list, inspect, export and delete quarantined data, and choose between two sides.
 
-The commands read the node's own index and need neither a majority nor a running agent.
+Except for ``resolve``, the commands read the node's own index and need neither a majority nor a running agent.
 """
 
 from __future__ import annotations
@@ -16,12 +16,17 @@ from typing import Any
 import click
 from rich.text import Text
 
-from hasys.cli.cluster_context_selection import CommandFunction
-from hasys.cli.output.printing import output_option, print_json, print_message, print_table
+from hasys.api.schema.diverged_writes import describe_writes, list_unresolved
+from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.cluster_context_selection import CommandFunction, context_option
+from hasys.cli.feature_table import KEEP_QUARANTINED
+from hasys.cli.name_completion import GROUP
+from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import echo, translate
 from hasys.config.state.quarantine import QuarantineEntry, disk_usage
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import format_bytes
+from hasys.model.errors import Refused
 from hasys.model.log_format import escape_unprintable
 from hasys.node.recovery.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
 
@@ -187,6 +192,74 @@ def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
         with expose_entry_data_path(entry) as data:
             index.delete(entry, data)
         print_message(msg("cli_quarantine.deleted", "entry {id} was deleted", id=entry.id))
+
+
+@quarantine.command()
+@click.argument("group", type=GROUP)
+@click.option(
+    "--keep", type=click.Choice(("current", "quarantined")),
+    help="The side to keep: the data that serves now, or that in the quarantine. Without it, nothing changes.",
+)  # fmt: skip
+@click.option(
+    "--accept-loss", is_flag=True,
+    help="With --keep quarantined, accept that only a part of the group's data returns, such as its database.",
+)  # fmt: skip
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@context_option
+def resolve(group: str, keep: str | None, accept_loss: bool, yes: bool) -> None:
+    """Choose between two sides of GROUP that have both acknowledged writes.
+
+    After a split brain, GROUP serves with the data of one side, and is not redundant until you have chosen. Nothing is
+    merged or deleted: the side that you do not keep is in the quarantine afterward. Run this on any node.
+    """
+    if accept_loss and keep != "quarantined":
+        raise click.UsageError(msg("cli_quarantine.accept_loss_usage", "--accept-loss requires --keep quarantined"))
+    diverged = list_unresolved(run_with_client(lambda cluster: cluster.get("Group", group)).group.status)
+    if not diverged:
+        text = msg("cli_quarantine.nothing_to_resolve", "no writes of {group} wait for a choice", group=group)
+        if keep == "quarantined":  # The user expects other data to serve afterward.
+            raise Refused(concat(text, "; ", _advise_put_back(group, "ID")))
+        echo(text)
+        return
+    echo(
+        msg(
+            "cli_quarantine.out_of_service",
+            "These acknowledged writes of {group} are out of service: {what}.",
+            group=group,
+            what=describe_writes(diverged, make_time_formatter()),
+        )
+    )
+    nodes = ", ".join(sorted({writes.node for writes in diverged}))
+    if keep is None:
+        echo(_describe_choices(group, nodes))
+    elif keep == "quarantined":
+        KEEP_QUARANTINED.require()(group, diverged, accept_loss, yes)
+    else:
+        if not yes:
+            question = msg("cli_quarantine.confirm_current", "Keep the current data, without these writes")
+            click.confirm(translate(question, err=True), abort=True, err=True)
+        run_with_client(lambda cluster: cluster.resolve_divergence(group, [writes.id for writes in diverged]))
+        echo(
+            msg(
+                "cli_quarantine.kept_current",
+                "{group} keeps its current data. For the other writes, run 'hasys data quarantine list' on {names}.",
+                group=group,
+                names=nodes,
+            )
+        )
+
+
+def _describe_choices(group: str, nodes: str) -> str:
+    return msg(
+        "cli_quarantine.choices",
+        "They are in the quarantine of {names}, and cannot be merged automatically. Choose a side.\n"
+        "To keep the data that serves now, without an interruption:\n"
+        "  hasys data quarantine resolve {group} --keep current\n"
+        "To restart with the other side's data, and to quarantine the current data instead:\n"
+        "  hasys data quarantine resolve {group} --keep quarantined",
+        group=group,
+        names=nodes,
+    )
 
 
 def _advise_put_back(group: str, entry_id: str) -> str:

@@ -97,7 +97,7 @@ def format_false_assumption(status: api.StatusResponse) -> str:
 
 
 def render_headlines(status: api.StatusResponse, time_formatter: TimeFormatter) -> list[Text]:
-    style = "bold red" if any(map(is_down, status.groups)) else "bold yellow"
+    style = "bold red" if any(is_down(group) or group.diverged_writes for group in status.groups) else "bold yellow"
     return [_translated_text(line, style) for line in list_headlines(status, time_formatter)]
 
 

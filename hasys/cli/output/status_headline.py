@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from hasys.api.schema.diverged_writes import describe_writes
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.service_state import (
@@ -27,7 +28,7 @@ _Named = Sequence[api.GroupView] | Sequence[api.NodeView]
 
 
 def list_headlines(status: api.StatusResponse, time_formatter: TimeFormatter) -> list[str]:
-    """Return the problem, its effect on the groups and the next step, or nothing if no node or group is down."""
+    """Return the problem, its effect on the groups and the next step, or nothing if nothing is down or diverged."""
     return [*describe_situation(status, time_formatter), *_list_next_steps(status)]
 
 
@@ -35,6 +36,7 @@ def describe_situation(status: api.StatusResponse, time_formatter: TimeFormatter
     """Yield the headlines without any advice."""
     yield from _describe_lost_nodes(status, time_formatter)
     yield from (get_prose(node, "message") for node in status.nodes if node.message_code == Code.CERTIFICATE_REFUSED)
+    yield from (describe_divergence(group, time_formatter) for group in status.groups if group.diverged_writes)
     down = [group for group in status.groups if is_down(group)]
     if blocked := [group for group in down if has_blocked_writes(group)]:
         yield msg("headline.writes_wait", "Writes to {names} are waiting.", names=_format_names(blocked))
@@ -53,6 +55,16 @@ def describe_situation(status: api.StatusResponse, time_formatter: TimeFormatter
     for group in filter(is_serving, status.groups):
         alike.setdefault((not has_failed_over(group), _format_actives(group), lacks_standby(group)), []).append(group)
     yield from (describe_service(groups) for _, groups in sorted(alike.items()))
+
+
+def describe_divergence(group: api.GroupView, time_formatter: TimeFormatter) -> str:
+    """Say which acknowledged writes of the group are out of service, and from when."""
+    return msg(
+        "headline.diverged",
+        "Two sides of {group} have written separately. These acknowledged writes are out of service: {what}.",
+        group=group.name,
+        what=describe_writes(group.diverged_writes, time_formatter),
+    )
 
 
 def _describe_lost_nodes(status: api.StatusResponse, time_formatter: TimeFormatter) -> Iterator[str]:
@@ -152,6 +164,13 @@ def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
                 "headline.repair",
                 "Start or reconnect {names}. For a machine that is beyond repair, see 'hasys node replace --help'.",
                 names=names,
+            )
+    for group in status.groups:
+        if group.diverged_writes and cluster.quorum:
+            yield msg(
+                "headline.choose_side",
+                "To choose the side to keep, run 'hasys data quarantine resolve {group}'.",
+                group=group.name,
             )
 
 

@@ -164,6 +164,8 @@ def _data_cell(group: api.GroupView, lost: Collection[str]) -> Text:
     volumes = {resource.state for resource in group.resources if resource.kind == "Volume"}
     if "Failed" in volumes or states["Broken"]:
         text, style = msg("overview.data_broken", "broken"), "bold red"
+    elif group.diverged_writes:
+        text, style = msg("overview.data_diverged", "diverged"), "bold red"
     elif not nodes:
         text, style = msg("overview.data_on_volume", "on a volume") if volumes else "-", ""
     elif any(states[state] for state in _RESYNC_STATES):
@@ -188,7 +190,8 @@ def _list_group_notes(group: api.GroupView, status: api.StatusResponse, lost: Co
     yield get_prose(group, "reason")
     is_alone = bool(lost) and lacks_standby(group) and all(n in (group.active, *lost) for n in group.nodes)
     is_changing = group.phase in (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
-    cause = None if is_alone or is_changing else _explain_not_redundant(group, status.cluster)
+    is_diverged = bool(group.diverged_writes) and group.only_differences
+    cause = None if is_alone or is_changing or is_diverged else _explain_not_redundant(group, status.cluster)
     yield from tables.list_redundancy_notes(group, cause, lost)
 
 

@@ -19,8 +19,10 @@ from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from zlib import crc32
 
 from hasys.config.state import records
+from hasys.config.state.divergences import Divergence, DivergenceIndex
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
@@ -77,6 +79,8 @@ class Quarantine:
 
     def __init__(self, index: Path) -> None:
         self._index = index
+        self.divergences = DivergenceIndex(index.parent)
+        """The quarantined writes that this node had acknowledged, and that wait for a user's choice."""
 
     def move(
         self, origin: Origin, sources: Mapping[str, Path], parent: Path, previous: QuarantineEntry | None = None
@@ -152,6 +156,17 @@ class Quarantine:
         return existing or self._write_record(
             QuarantineEntry(_new_id(), time.time(), origin, location, True, covered_by)
         )
+
+    @staticmethod
+    def describe_divergence(
+        group: str, kind: str, resources: Sequence[str], state: str, since: int, commits: int = 0
+    ) -> Divergence:
+        """Return the record for acknowledged writes that are about to get entries, dated by the same clock.
+
+        ``state`` identifies the data of the replica, so that a repeated attempt to rejoin gives the same ID.
+        """
+        checksum = crc32(" ".join((group, kind, *resources, state)).encode())
+        return Divergence(f"{since:x}-{checksum:08x}", group, kind, tuple(resources), since, int(time.time()), commits)
 
     def entries(self) -> list[QuarantineEntry]:
         """Return every readable entry, the oldest first."""

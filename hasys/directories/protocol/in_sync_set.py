@@ -20,13 +20,19 @@ class InSyncSet:
     """
 
     def __init__(
-        self, replica: LocalReplica, store: InSyncStore, on_changed: Callback, on_ended: Callable[[str], None]
+        self,
+        replica: LocalReplica,
+        store: InSyncStore,
+        on_changed: Callback,
+        on_ended: Callable[[str], None],
+        clock: Callable[[], int] = lambda: 0,
     ) -> None:
         """Create the view with an empty set.
 
         ``on_changed`` is called when the set has changed or another request is possible. ``on_ended`` is called with
-        the reason when this node must stop being the primary.
+        the reason when this node must stop being the primary. ``clock`` returns nanoseconds since the epoch.
         """
+        self._clock = clock
         self._replica = replica
         self._store = store
         self._on_changed = on_changed
@@ -178,7 +184,8 @@ class InSyncSet:
 
         metadata_store, node = self._replica.metadata_store, self._replica.node
         alone = replace(self.record, members={node: self._replica.incarnation}, kept=True)
-        metadata_store.write(replace(metadata_store.metadata, copies=alone), on_stored)
+        dropped = metadata_store.metadata.list_drops(alone, 0)
+        metadata_store.write(replace(metadata_store.metadata, copies=alone, dropped=dropped), on_stored)
 
     def complete_stop(self, on_stopped: Callback) -> None:
         """Call ``on_stopped``, after noting any final writes as complete. All files must be on disk."""
@@ -224,6 +231,7 @@ class InSyncSet:
             since=self._base_generation,
             until=0,
             clock="",
+            dropped=metadata_store.metadata.list_drops(record, max(1, self._clock() // 10**9)),
         )
         metadata_store.write(metadata, partial(self._on_persisted, record.generation))
 

@@ -70,7 +70,7 @@ class Primary:
         self._on_ended = on_ended
         self.stream = ChangeStream(replica.objects)
         self.pending = PendingWrites()
-        self.in_sync_set = InSyncSet(replica, store, self._on_in_sync_set_changed, self.on_failed)
+        self.in_sync_set = InSyncSet(replica, store, self._on_in_sync_set_changed, self.on_failed, clock)
         self._announcer = IntentAnnouncer(replica, self.stream, self.pending, random_bytes, clock)
         self._replicas = ReplicaSet(
             replica,

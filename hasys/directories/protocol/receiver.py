@@ -39,6 +39,8 @@ class Receiver:
         self.lost_bits = LostBits()
         self.on_divergence: Callable[[str], None] = lambda _primary: None
         """Called with the primary's node before a resync replaces writes that this replica acknowledged alone."""
+        self.on_acknowledged_alone: Callable[[int], None] = lambda _since: None
+        """Called before a resync replaces the writes that this replica has acknowledged since that Unix time."""
         self.keep_whole: Callable[[bool, Callback], None] = lambda _is_ahead, on_done: on_done()
         """Called in each handshake, which waits for the callback. True means that a resync would discard writes."""
         self.on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None] = lambda _exclusions: None

@@ -116,6 +116,7 @@ class SessionOwner(Protocol):
     lost_bits: LostBits
     on_backup: Callable[[Sequence[str]], None]
     on_divergence: Callable[[str], None]
+    on_acknowledged_alone: Callable[[int], None]
     keep_whole: Callable[[bool, Callback], None]
     on_verification_state: Callable[[VerificationState], None]
     on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None]
@@ -515,6 +516,8 @@ class ReceiverSession:
         if (changes or not common) and metadata.has_continued_without(self._replica.node, hello.in_sync_set.writer):
             self._diverged_from = hello.in_sync_set.writer
         is_ahead = bool(changes or not common) and metadata.has_served_without(self._replica.node, hello.in_sync_set)
+        if is_ahead and (since := metadata.dropped.get(hello.in_sync_set.writer)):
+            self._owner.on_acknowledged_alone(since)
         self._owner.keep_whole(is_ahead, self._pause_until_callback(partial(self._send_state, hello, common, changes)))
 
     def _send_state(self, hello: Hello, common: bytes, changes: Sequence[IntentRecord]) -> None:

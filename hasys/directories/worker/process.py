@@ -27,6 +27,7 @@ from hasys.directories.protocol.wire import Malformed
 from hasys.directories.storage import resync_backup_quarantine_indexer, standby_read_only_mount
 from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.storage.disk_queue import DiskQueueLimiter
+from hasys.directories.storage.divergence_hold import DivergenceHold
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS
 from hasys.directories.storage.local_replica import OpenReplica, ReplicaLostError
 from hasys.directories.storage.mount_watcher import MountWatcher
@@ -87,6 +88,7 @@ class Worker:
         self._first_copy: FirstCopy | None = None
         self._background: ReceiverBackground | None = None
         self._clones: CloneServer | None = None
+        self._divergence_hold = DivergenceHold(self._loop)
         self._whole_copy = WholeCopy(self._loop, self._report_no_whole_copy)
         self._is_batch_step_scheduled = False
         self._primary: PrimaryRole | None = None
@@ -280,7 +282,7 @@ class Worker:
             )
             if metadata is not None and metadata.modified and not metadata.joining:
                 error = error or _describe_modified_replica(opened.settings, self._finding)
-            error = error or self._whole_copy.describe()
+            error = error or self._whole_copy.describe() or self._divergence_hold.describe()
             state = State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
             return state if self._deferred_start is None else replace(state, progress=self._work.count)
         in_sync_set, nodes = primary.status()
@@ -504,6 +506,7 @@ class Worker:
         self._receiver.on_backup = self._on_resync_backup_created
         self._receiver.on_verification_state = opened.verification_file.store
         self._receiver.on_divergence = self._report_divergence
+        self._receiver.on_acknowledged_alone = partial(self._on_acknowledged_alone, opened)
         self._receiver.keep_whole = partial(self._keep_whole, opened)
         self._receiver.on_primary_exclusions = partial(self._exit_if_exclusions_differ, opened.settings)
         for name, disk in opened.disks.items():
@@ -532,10 +535,13 @@ class Worker:
             log(f"quarantined files are not indexed, or not separated from the replica, yet: {error}")
             self._loop.call_later(REGISTER_RETRY_SECONDS, self._index_quarantined_backups)
 
+    def _on_acknowledged_alone(self, opened: OpenReplica, since: int) -> None:
+        self._divergence_hold.start(opened.settings, opened.metadata_file.metadata.copies, since)
+
     def _keep_whole(self, opened: OpenReplica, is_ahead: bool, on_done: Callable[[], None]) -> None:
         if is_ahead:
             self._whole_copy.start(opened.settings, opened.metadata_file.metadata.copies)
-        self._whole_copy.call_when_idle(on_done)
+        self._whole_copy.call_when_idle(partial(self._divergence_hold.call_when_released, on_done))
 
     def _report_no_whole_copy(self, problem: str) -> None:
         self._agent.send(control_protocol.Event("WritesDiverged", problem))

@@ -65,6 +65,7 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
     "NameWritten": ("NameNotWritten",),
     "ServerTakenIn": ("ServerLeftOut",),
     "StandbyMatches": ("StandbyDiffers",),
+    "DivergenceResolved": ("WritesOutOfService",),
     "GroupBackupCompleted": ("GroupBackupFailed", "GroupBackupOverdue"),
     "BackupMaintenancePassed": ("BackupMaintenanceFailed",),
     "DrillPassed": ("DrillFailed",),

@@ -128,6 +128,8 @@ class ReplicaMarker:
     """A key that identifies the state of the data that is already in the quarantine."""
     may_have_local_commits: bool = False
     """Whether a former primary may have run in single-user mode, in which no commit waits for a standby."""
+    followers: tuple[str, ...] = ()
+    """For a primary, the recorded standbys and the nodes at other sites. Others can lack acknowledged commits."""
 
 
 def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
@@ -153,7 +155,8 @@ def _parse_marker(content: bytes) -> ReplicaMarker:
     stored = json.loads(content)
     spaces, wal, preserved = tuple(stored.get("spaces", ())), stored.get("wal", ""), stored.get("preserved", "")
     kind, is_local = ReplicaMarkerKind(stored["note"]), bool(stored.get("may_have_local_commits"))
-    return ReplicaMarker(kind, int(stored["line"]), spaces, str(wal), str(preserved), is_local)
+    followers = tuple(stored.get("followers", ()))
+    return ReplicaMarker(kind, int(stored["line"]), spaces, str(wal), str(preserved), is_local, followers)
 
 
 def _removal_rule(file: Path) -> records.IfRemoved:

@@ -9,6 +9,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from enum import StrEnum
 
 from hasys.model.database_replica_record import ReplicaRecord
@@ -21,6 +22,7 @@ from hasys.util.files import read_regular
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
 _RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
+_COMMIT_TIME = re.compile(r"\b(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)\.\d{6} UTC")
 _END_OF_WAL = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)|could not find a valid record after")
 """pg_waldump reports the end of the WAL as an error. After any other error, the number of commits is unknown."""
 
@@ -180,6 +182,24 @@ def count_commits(
     return total
 
 
+def find_first_commit_time(
+    cluster: PostgresCluster, control: ControlData, spans: Iterable[WalSpan], segment_size: int
+) -> int:
+    """Return the Unix time of the first user commit in these spans, or 0 if it is unknown."""
+    times: list[int] = []
+
+    def collect(records: Iterator[str]) -> int:
+        for commit in _list_commits(records):
+            if not times and (match := _COMMIT_TIME.search(commit)):
+                times.append(int(datetime.fromisoformat(match[1]).replace(tzinfo=UTC).timestamp()))
+        return len(times)
+
+    for span in spans:
+        if count_in_span(cluster, control, span, segment_size, collect) != 0:
+            break
+    return times[0] if times else 0
+
+
 def count_in_span(
     cluster: PostgresCluster,
     control: ControlData,
@@ -204,7 +224,9 @@ def count_in_span(
     argv += ["-e", control_data.format_lsn(span.end)] if span.end is not None else []
     argv += [present[0].name, present[-1].name]  # Otherwise it may read the segment size of a preallocated file.
     try:
-        with commands.Process(argv, timeout=commands.UNTIL_STALLED, environment={"LC_ALL": "C"}) as process:
+        with commands.Process(
+            argv, timeout=commands.UNTIL_STALLED, environment={"LC_ALL": "C", "TZ": "UTC"}
+        ) as process:
             count, dump = count_records(process.lines()), process.wait()
     except commands.CommandError:  # Red Hat ships pg_waldump in postgresql-contrib.
         return None
@@ -223,11 +245,14 @@ def count_in_span(
 
 def count_waldump_commits(records: Iterable[str]) -> int:
     """Count commits and prepared transactions in the output of ``pg_waldump``, without those of hasys itself."""
-    internal, count = set(), 0
+    return sum(1 for _ in _list_commits(records))
+
+
+def _list_commits(records: Iterable[str]) -> Iterator[str]:
+    internal = set()
     for record in filter(None, map(_RECORD.match, records)):
         manager, transaction, text = record.groups()
         if manager == "LogicalMessage" and 'prefix "hasys"' in text:
             internal.add(transaction)
         elif manager == "Transaction" and text.startswith(("COMMIT", "PREPARE")) and transaction not in internal:
-            count += 1
-    return count
+            yield text

@@ -11,8 +11,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from hasys.config.state.divergences import WAITING_FOR_REPORT
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
+from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_required_limits
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.data_directories import SERVER_DIRECTORIES
@@ -22,7 +24,10 @@ from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replication_decisions import was_promoted_outside_hasys
 from hasys.util.files import is_directory, path_exists
+from hasys.util.waiting import wait_until
 
+_REPORT_WAIT_SECONDS = 5.0
+"""After this wait for the report of diverged writes, the status shows the cause, and the replica tries again."""
 _SERVER_FILES = re.compile(
     rf"{SERVER_DIRECTORIES}|PG_VERSION|log|pg_log|postmaster\.(pid|opts)|(standby|recovery)\.signal"
     r"|backup_manifest|(backup_label|tablespace_map)(\.old)?|current_logfiles|postgresql\.auto\.conf"
@@ -88,7 +93,11 @@ def preserve(
     # A later step can fail and be retried for days. The marker prevents a new entry for the same data on each retry.
     key = _verdict_cache_key(cluster, verdict, strays)
     if (verdict.keep is PreservationScope.NOTHING and not strays) or marker.preserved == key:
+        _wait_for_report(writer)
         return verdict
+    is_former_primary = marker.note is ReplicaMarkerKind.PRIMARY and not is_new
+    if is_former_primary and primary not in marker.followers and control is not None:
+        _record_acknowledged_commits(writer, control, marker, upstream, verdict)
     if is_new and control is not None and control.system_id != upstream.system_id:
         writer = replace(writer, is_expected=True)
     if verdict.keep is PreservationScope.EVERYTHING and verdict.commits and not is_new:
@@ -107,7 +116,42 @@ def preserve(
             strays,
         )
     control_data.write_marker(cluster, replace(marker, preserved=key))
+    _wait_for_report(writer)
     return verdict
+
+
+def note_followers(cluster: PostgresCluster, followers: tuple[str, ...]) -> None:
+    """Store :attr:`ReplicaMarker.followers` for the running primary. Raise ``OSError`` or ``PermanentError``."""
+    marker = control_data.read_marker(cluster)
+    if marker.note is ReplicaMarkerKind.PRIMARY and marker.followers != followers:
+        control_data.write_marker(cluster, replace(marker, followers=followers))
+
+
+def _record_acknowledged_commits(
+    writer: QuarantineWriter,
+    control: ControlData,
+    marker: ReplicaMarker,
+    upstream: UpstreamState,
+    verdict: DivergenceVerdict,
+) -> None:
+    """Have a user asked about the commits of a former primary that did not wait for the present one."""
+    is_replaced_by_user = control.system_id != upstream.system_id or control_data.precedes_put_back(
+        upstream.files, marker.line
+    )
+    if verdict.keep is PreservationScope.EVERYTHING and not is_replaced_by_user:
+        since = divergence.find_first_commit_time(writer.cluster, control, verdict.spans, upstream.segment_size)
+        state = f"{control.system_id} {marker.line}"
+        writer.quarantine.divergences.add(
+            writer.quarantine.describe_divergence(
+                writer.group, "PostgreSQL", [writer.resource], state, since, verdict.commits or 0
+            )
+        )
+
+
+def _wait_for_report(writer: QuarantineWriter) -> None:
+    index = writer.quarantine.divergences
+    if not wait_until(lambda: not index.awaits_report(writer.group, [writer.resource]), _REPORT_WAIT_SECONDS):
+        raise TemporaryError(WAITING_FOR_REPORT)
 
 
 def has_timeline_conflict(

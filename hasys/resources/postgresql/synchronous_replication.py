@@ -19,9 +19,11 @@ from hasys.api.schema.postgresql_replication import max_lag_seconds
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Pair, StandbySet
 from hasys.model.errors import Refused
+from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.commit_wait_tracker import CommitWaitTracker
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
 from hasys.resources.postgresql.connection_reclaim import ConnectionReclaimer
+from hasys.resources.postgresql.divergence_quarantine import note_followers
 from hasys.resources.postgresql.handover import pin
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
@@ -94,6 +96,7 @@ class SyncReplication:
         self._no_standby_value = "" if allow_alone else BLOCK_COMMITS
         self.standbys = StandbySet()
         """The standbys that the store names."""
+        self._noted_followers: tuple[str, ...] | None = None
         self._observer = StandbyObserver()
         self._stall: AckStall | None = None
         self._commit_samples: deque[CommitSample] = deque(maxlen=3)
@@ -156,6 +159,7 @@ class SyncReplication:
             elif not self._superseded:
                 await self._reconcile_standbys(snapshot, anyio.current_time())
             self._report_replication_status(snapshot)
+            await self._note_followers()
             await anyio.sleep(POLL_SECONDS)
 
     async def resume_after_agent_restart(self) -> None:
@@ -311,6 +315,7 @@ class SyncReplication:
         if not await self._update_replica_record(target.to_change(floor)):
             return False
         previous, self.standbys, self._stall = self.standbys, target, None
+        await self._note_followers()
         for node in sorted(set(previous.names) - {*target.names, *staying}):
             self._observer.record_drop(node, anyio.current_time())
             self._context.record_event("PartnerDropped", describe_drop(node, previous, cause))
@@ -318,6 +323,14 @@ class SyncReplication:
         if target.names and (is_new or (target.is_synchronous and target != previous)):
             self._context.record_event("PartnerJoined", describe_standbys(target, self._policy().max_lag))
         return True
+
+    async def _note_followers(self) -> None:
+        """Update the marker before commits stop waiting for a standby. They do not wait for a retry."""
+        followers = tuple(sorted({*self.standbys.names, *(peer.name for peer in self._peers() if peer.is_remote)}))
+        if followers != self._noted_followers:
+            with suppress(OSError, PermanentError):
+                await self._context.cluster.threads.run(note_followers, self._context.cluster, followers)
+                self._noted_followers = followers
 
     async def _continue_without_standby(self) -> None:
         """Let commits proceed or wait, according to ``allow_alone``, now that there is no synchronous standby.

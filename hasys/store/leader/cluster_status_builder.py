@@ -390,7 +390,9 @@ class StatusBuilder:
         result.typed_reason.CopyFrom(reason_message(stored_reason(status)))
         result.typed_alone.CopyFrom(reason_message(classify_problem(alone, info, view)))
         result.redundant = not alone
-        allows_planned_moves = info.differences or info.failed_proofs or explain_manual_failover(info, view)
+        allows_planned_moves = (
+            info.differences or info.failed_proofs or info.divergence or explain_manual_failover(info, view)
+        )
         result.only_differences = bool(alone and allows_planned_moves) and not (
             inputs.store_full or explain_no_takeover(info, view) or explain_standby_not_ready(info, view)
         )

@@ -9,6 +9,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema import group_backups, proofs, protobuf_time_conversion
 from hasys.api.schema.adoption_view import summarize_adoption
 from hasys.api.schema.displayed_status import resource_state_and_node
+from hasys.api.schema.diverged_writes import list_unresolved
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import covers_node, monitor_type, monitored_nodes
 from hasys.api.schema.node_fencing import explain_missing_fencing
@@ -59,6 +60,7 @@ def describe_group(
         backup=_backup_view(machine, group, inputs) if spec.HasField("backup") else None,
         restore=status.restore if status.HasField("restore") else None,
         adoption=summarize_adoption(status.adoption),
+        diverged_writes=list_unresolved(status),
         planned=[
             api.PlannedView(
                 operation=op.name, type=op.type.value, node=op.node, at=Timestamp(seconds=op.at),

@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_address, ip_network
 
-from hasys.lab.cluster import group_of, is_ready, runs
+from hasys.lab.cluster import group_of, has_standby, is_ready, runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError, until
 from tests.e2e.install.bare_machine import BareMachine, CommandResult
@@ -175,7 +175,7 @@ class Servers:
                 found = group_of(status, group)
             except (AssertionError, KeyError):  # The machine is still booting.
                 return None
-            return found if is_ready(status) and runs(status, group) and found["redundant"] else None
+            return found if is_ready(status) and runs(status, group) and has_standby(found) else None
 
         return until(poll, WAIT_SECONDS, f"{group} to be redundant", every=1)
 

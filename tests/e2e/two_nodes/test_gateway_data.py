@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from email.message import EmailMessage
 from functools import partial
 from pathlib import Path
@@ -28,12 +29,13 @@ from tests.support.lab.gateway_services import (
 from tests.support.lab.manager import Manager
 from tests.support.lab.router import ROUTER, set_sysctl
 from tests.support.manager.notifications.mailbox import Mailbox
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
 TAKEOVER_SECONDS = 6.0
 """The time after which a takeover would have happened: more than twice the five TTLs of 0.5 s."""
-ALERTS = ("SplitBrain", "WritesDiverged")
+ALERTS = ("SplitBrain", "WritesDiverged", "WritesOutOfService")
 MAX_ELECTIONS = 20
 SENDER = "hasys@example.com"
 ACL = "ip saddr 10.77.0.1 ip daddr 10.77.0.2 drop; ip saddr 10.77.0.2 ip daddr 10.77.0.1 drop;"
@@ -315,6 +317,54 @@ def test_split_brain_is_quarantined_and_reported(
     cluster.hasys("directory", "compare", "data", timeout=WAIT_SECONDS)  # Fails on a difference.
     for phrase in ["주 사본과 갈라졌습니다", *([] if rebooted else ["두 노드에서 동시에 실행되었습니다"])]:
         wait_for_mail(mails, phrase)
+
+    wait_for_mail(mails, "서비스에서 빠져 있습니다")
+    for service in pair.services:
+        group = cluster.group(service.group)
+        assert (group["redundant"], {writes["node"] for writes in group["divergedWrites"]}) == (False, {loser})
+        cluster.hasys("data", "quarantine", "resolve", service.group, "--keep", "current", "--yes")
+        assert "divergedWrites" not in cluster.group(service.group)
+    wait_for_mail(mails, "격리된 채로 남습니다")
+
+
+@pytest.mark.deep
+@pytest.mark.usefixtures("two_may_run")
+def test_choice_between_two_sides_outlasts_reboots_and_a_failover() -> None:
+    with lab_or_skip() as lab:
+        pair = GatewayServices(lab, [DirectoryService, DatabaseService], profile="wan")
+        cluster, (files, database) = pair.cluster, pair.services
+        winner, loser = pair.settle()
+        began = time.time()
+        add_acl(pair)
+        try:
+            written = {node: write_to(pair, node) for node in (loser, winner)}
+        finally:
+            lab.client.run("ip", "neigh", "flush", "dev", "eth0", "nud", "permanent")
+        assert pair.settle() == (winner, loser)
+        diverged = [cluster.group(service.group)["divergedWrites"] for service in pair.services]
+        for (writes,) in diverged:
+            assert began - 1 <= datetime.fromisoformat(writes["since"]).timestamp() <= time.time()
+        assert diverged[1][0]["commits"] >= len(written[loser][1])
+        assert cluster.on_node(winner, "check").returncode == 2
+
+        for node in (loser, winner):  # The second power loss makes the groups fail over to the loser.
+            lab.power_off(node)
+            pause(1)  # Answers may still be on their way to the client.
+            pair.wait_for_answers()
+            (survivor,) = set(cluster.nodes) - {node}
+            assert has_message(cluster.on_node(survivor, "status").stdout, "headline.diverged", group=files.group)
+            pair.settle()
+        assert [cluster.group(service.group)["divergedWrites"] for service in pair.services] == diverged
+
+        for index, service in enumerate(pair.services):
+            command = ("data", "quarantine", "resolve", service.group, "--keep", "quarantined", "--yes")
+            cluster.hasys(*command, timeout=2 * WAIT_SECONDS)
+            assert written[loser][index] <= service.stored(loser)
+        pair.settle()
+        assert written[winner][1] <= database.quarantined(loser)
+        for service in pair.services:
+            assert cluster.group(service.group)["redundant"]
+            assert count_events(pair, service, "WritesOutOfService", "DivergenceResolved") == 2
 
 
 def wait_for_mail(mails: list[EmailMessage], phrase: str) -> None:

@@ -104,6 +104,7 @@ def test_directory_and_database_of_the_losing_server_return_into_service(returns
         of_n1, files_of_n1 = let_n2_replace_n1(pair)
         assert all(numbers - service.stored("n2") for numbers, service in zip(of_n1, pair.services, strict=True))
         of_n2, files_of_n2 = [service.stored("n2") for service in pair.services], list_files(pair, "n2")
+        assert all(pair.cluster.group(service.group)["divergedWrites"] for service in pair.services)
         (differences,), (whole,) = find_entries(pair, "n1", "/kept-"), find_entries(pair, "n1", "/whole-")
 
         refusal = run(pair, "n2", "data", "restore", "shop", "--quarantine", differences, "--yes").err
@@ -118,6 +119,7 @@ def test_directory_and_database_of_the_losing_server_return_into_service(returns
             assert kept <= service.stored("n1")
             assert replaced - service.stored("n1")
         assert pair.settle() == ("n1", "n2")
+        assert not any("divergedWrites" in pair.cluster.group(service.group) for service in pair.services)
         pair.move_to("n2")
         assert list_files(pair, "n2") == files_of_n1
         assert all(numbers <= service.stored("n2") for numbers, service in zip(of_n1, pair.services, strict=True))

@@ -222,6 +222,7 @@ def test_second_survivor_starts_nothing_and_keeps_its_data_until_it_is_told_to_y
         assert watch.last_answer(SHOP_ADDRESS, "n2") is None
         assert service_processes(pair.machines["n1"]) == programs
         assert list_quarantined_groups(pair, "n2") == {*pair.groups}
+        assert not any("divergedWrites" in group for group in pair.status("n1")["groups"]), "the user has chosen"
         for group in pair.groups:
             pair.check("n1", "switchover", group, "--to", "n2")
         pair.wait_in_sync("n2")

@@ -108,4 +108,9 @@ def test_d2_both_write_while_link_is_cut_and_loser_files_are_quarantined() -> No
         assert n2.run("cat", f"/srv/.hasys/{invoice.parts[-3]}/orders/invoice") == "n2\n"
         quarantine_dir = f"/srv/.hasys/{invoice.parts[-3]}"
         until(lambda: quarantine_dir in stage.cluster.hasys("events"), 10, "an event to say where")
+        group = stage.cluster.group("shop")
+        assert (group["redundant"], [writes["node"] for writes in group["divergedWrites"]]) == (False, ["n2"])
+        stage.cluster.hasys("data", "quarantine", "resolve", "shop", "--keep", "current", "--yes")
+        stage.cluster.wait(lambda status: status["groups"][0]["redundant"], 30, "redundancy")
+        assert invoice.exists()
         wait_for_writes(stage)

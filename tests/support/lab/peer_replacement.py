@@ -12,7 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from hasys.lab.cluster import hasys_command
+from hasys.lab.cluster import has_standby, hasys_command
 from hasys.lab.database import Writer
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
@@ -94,7 +94,7 @@ class Pair:
             replicas = {c["node"]: c["state"] for g in groups for r in g["resources"] for c in r.get("copies", ())}
             policy = status["cluster"].get("policy")
             return (
-                (policy == "safe" or all(group["redundant"] for group in groups))
+                (policy == "safe" or all(map(has_standby, groups)))
                 and replicas == {active: "Writing", peer_of(active): "InStep"}
                 and (not (self.has_database and policy) or self._database_roles() == {(active, peer_of(active))})
             )

@@ -1,5 +1,6 @@
 // The sentences of an alert: what has happened, why, and what to do next.
 import { durationMs } from '@bufbuild/protobuf/wkt'
+import type { GroupView } from '../generated/hasys/v1/api_pb'
 import type { useI18n } from '../i18n/format'
 import {
   type Alert,
@@ -91,9 +92,25 @@ export function describeConsequence(alert: Alert, now: number, i18n: I18n): stri
   return alert.rows.length > 1 ? `${problem}: ${listNames(getNames(alert.rows), i18n)}` : problem
 }
 
+/** Return one sentence for each set of acknowledged writes that is out of service. */
+export function describeDivergedWrites(view: GroupView, { t, time }: I18n): string[] {
+  return view.divergedWrites.map(({ node, resources, since, found, commits }) => {
+    const names = resources.join(', ')
+    const what = commits
+      ? t('alert.divergedCommits', { count: Number(commits), names })
+      : t('alert.divergedFiles', { names })
+    return t(since ? 'alert.divergedSince' : 'alert.divergedBefore', {
+      what,
+      node,
+      time: time(since ?? found),
+    })
+  })
+}
+
 /** Return the cause, or an empty string if the headline has already named it. */
 function getGroupCause({ kind, cluster }: Alert, { view, details }: GroupRow, i18n: I18n): string {
   if (kind === 'split') return i18n.t('alert.splitCause', { names: getActiveNodes(view).join(', ') })
+  if (kind === 'diverged') return describeDivergedWrites(view, i18n).join(' ')
   if (kind === 'failover') return details.lastFailover?.cause ?? ''
   if (kind === 'massChange') return i18n.t('alert.massChangeCause')
   if (kind === 'backup') return getBackupProblems(view)[0] ?? i18n.t('data.overdue')

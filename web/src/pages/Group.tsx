@@ -21,6 +21,7 @@ import { GroupPicture } from '../components/picture/GroupPicture'
 import { QuorumAlert } from '../components/QuorumAlert'
 import { RecentOperations } from '../components/RecentOperations'
 import { ResourceFlow } from '../components/ResourceFlow'
+import { DivergencePanel } from '../components/recovery/DivergencePanel'
 import { RecoverButton } from '../components/recovery/RecoverButton'
 import { RepairButtons } from '../components/recovery/RepairButtons'
 import { RepairPanel } from '../components/recovery/RepairPanel'
@@ -119,6 +120,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       {!unreachable && needsRecovery(cluster, view) && !isInHandover(view) && (
         <RecoverButton cluster={cluster} group={view.name} />
       )}
+      <DivergencePanel cluster={cluster} view={view} />
       <UnfinishedCommands cluster={cluster} group={view.name} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
       {view.adoption && isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}

@@ -12,6 +12,7 @@ import { type Cluster, isAccessDenied, isUnreachable, type Snapshot } from './sn
 const KINDS = {
   sites: { level: 'critical', delay: 0 },
   split: { level: 'critical', delay: 0 },
+  diverged: { level: 'critical', delay: 0 },
   quorum: { level: 'critical', delay: 2000 },
   massChange: { level: 'critical', delay: 0 },
   down: { level: 'critical', delay: 2000 },
@@ -121,6 +122,7 @@ function isConsequence(alert: Alert, leading: Alert): boolean {
  */
 function hasLostRedundancy(cluster: Cluster, { condition, view }: GroupRow): boolean {
   if (condition !== 'alone' || view.redundant || view.inMaintenance) return false
+  if (view.divergedWrites.length && view.onlyDifferences) return false
   const hasStandby = Object.values(view.nodes).includes('Standby') && !Object.keys(view.hindered).length
   if (cluster.view?.policy === 'safe' && hasStandby) return false
   return Object.keys({ ...view.nodes, ...view.hindered }).length > 1
@@ -142,7 +144,7 @@ function getClusterAlerts(
       cluster,
       rows: affected,
       // The acknowledgement of an earlier problem does not cover a danger to the data.
-      acknowledged: acknowledged && !['split', 'failover', 'massChange', 'backup'].includes(kind),
+      acknowledged: acknowledged && !['split', 'diverged', 'failover', 'massChange', 'backup'].includes(kind),
     })
   }
   const addGroups = (kind: AlertKind, isAffected: (row: GroupRow) => boolean) => {
@@ -153,6 +155,7 @@ function getClusterAlerts(
   if (isUnreachable(cluster) || isAccessDenied(cluster) || !cluster.view) return alerts
   if (cluster.view.rival) add('sites')
   addGroups('split', ({ view }) => !!view.heldBy && view.mode !== 'Farm' && getActiveNodes(view).length > 1)
+  addGroups('diverged', ({ view }) => view.divergedWrites.length > 0)
   addGroups('massChange', (row) => findMassChange(row.view, dismissed[row.key]) !== undefined)
   if (!cluster.view.quorum && !isPairWithoutLeader(cluster)) {
     const expectedToRun = rows.filter((row) => row.condition !== 'stopped')

@@ -196,6 +196,8 @@ class Administrator:
         on = self._world.powered()
         if isinstance(item, PowerOn):
             return not set(item.members) <= set(on)
+        if item.arguments[:3] == ("data", "quarantine", "resolve"):  # It only lists the choices.
+            return False
         return item.node in ("", *on) and "--standalone" not in item.arguments  # These machines have no systemd.
 
     def _type(self, node: str, arguments: Sequence[str]) -> str:

@@ -19,6 +19,7 @@ from hasys.comparison.group_records import GroupRecords
 from hasys.comparison.machine import Machine
 from hasys.comparison.software.digests import SoftwareDigests
 from hasys.config.state import damage_notices, records, shutdown_record
+from hasys.config.state.divergences import Divergence, DivergenceIndex
 from hasys.config.state.quarantine import Origin, Quarantine, QuarantineEntry
 from hasys.features.backups.restore.records import Copy, read_record, write_record
 from hasys.features.drills.agent.coordinator import DrillCoordinator
@@ -92,6 +93,11 @@ def _write_quarantine_entry(root: Path, version: int) -> None:
     index = Quarantine(root / "data/quarantine")
     entry = QuarantineEntry("e1", 1.0, Origin("PostgreSQL", "web", "db", "/srv/db", "diverged"), root / "kept", False)
     index.mark_reported(index._write_record(replace(entry, complete=version == 2)))
+
+
+def _write_divergence(root: Path, version: int) -> None:
+    index, divergence = DivergenceIndex(root / "data"), Divergence("d1", "web", "PostgreSQL", ("db",), 1, 2)
+    (index.add if version == 1 else index.mark_reported)(divergence)
 
 
 def _write_comparison(root: Path, version: int) -> None:
@@ -309,6 +315,12 @@ FILES = [
         ("config/state/quarantine.py:_write_record",),
         _write_quarantine_entry,
         lambda root: Quarantine(root / "data/quarantine").entries(),
+    ),
+    *record_files(
+        "data/divergences/d1.json",
+        ("config/state/divergences.py:_write",),
+        _write_divergence,
+        lambda root: DivergenceIndex(root / "data").entries(),
     ),
     *record_files(
         "data/comparison.json",

@@ -21,6 +21,8 @@ def clear_quarantine(*nodes: Node) -> None:
     for node in nodes:
         for entry in node.quarantine.entries():
             node.quarantine.delete(entry)
+        for divergence in node.quarantine.divergences.entries():
+            node.quarantine.divergences.remove(divergence)
 
 
 def only_entry(node: Node) -> QuarantineEntry:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from dataclasses import replace
 from subprocess import CalledProcessError
 from types import SimpleNamespace
@@ -57,6 +58,7 @@ async def test_yielding_site_quarantines_a_startable_database_with_wal_and_table
         survivor_state = env.store.record, env.store.node, env.store.epoch
         env.store.record = replace(env.store.record, number=100).force_primary(loser.name)
         await env.promote(loser)
+        began = int(time.time())
         await loser.query(f"create tablespace own location '{tablespace}'")
         await loser.query("create table orders tablespace own as select generate_series(1, 100)")
         await loser.stop()
@@ -65,6 +67,8 @@ async def test_yielding_site_quarantines_a_startable_database_with_wal_and_table
         await rejoin(loser)
         assert await loser.query_value("select to_regclass('orders')") is None
         assert await query_data_dir(only_entry(loser).location / "data", "select count(*) from orders") == "100"
+        (diverged,) = loser.quarantine.divergences.entries()
+        assert (diverged.commits >= 2, began <= diverged.since <= diverged.found) == (True, True)
         await survivor.query("insert into r values (1)")
         await env.wait_for_sync_standby(survivor, loser)
 
@@ -94,6 +98,24 @@ async def test_commits_lost_in_a_forced_failover_are_quarantined_on_every_replic
         assert await node.rows() == []
         assert await query_data_dir(only_entry(node).location / "data", ROWS_QUERY) == "1"
         assert "CommitsDropped" not in dict(node.events)
+    assert [len(node.quarantine.divergences.entries()) for node in (primary, sync_standby)] == [1, 0]
+
+
+async def test_user_is_not_asked_about_commits_that_were_waiting_for_the_new_primary(env: Environment) -> None:
+    """After an override, the whole database is kept, because the new primary cannot tell that they were waiting."""
+    former, successor = env.primary, env.sync_standby
+    await env.wait_until(lambda: successor.name in control_data.read_marker(former.cluster).followers)
+    with former.paused("walsender"):
+        former.partitioned = True
+        with pytest.raises(TimeoutError):
+            await former.query("insert into r values (1)", timeout=2)
+        await former.power_off()
+    former.partitioned = False
+    env.store.record = replace(env.store.record, number=env.store.record.number + 100)
+    await env.promote(successor)
+    await rejoin(former)
+    assert await query_data_dir(only_entry(former).location / "data", ROWS_QUERY) == "1"
+    assert not former.quarantine.divergences.entries()
 
 
 async def test_diverged_standby_is_not_reported_as_following_while_the_primary_refuses_it(
