@@ -6,7 +6,6 @@ repeats it to the store for as long, because a new cluster generation may lack i
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Sequence
 from contextlib import suppress
@@ -16,6 +15,7 @@ from pathlib import Path
 from hasys.config.state import records
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
+from hasys.portable import files as portable_files
 from hasys.util import dataclass_json
 from hasys.util.files import is_directory, sync_directory
 
@@ -73,7 +73,7 @@ class DivergenceIndex:
     def become_reporter(self) -> int:
         """Return a descriptor that makes the replicas wait for reports for as long as it is open."""
         self._create_directory()
-        return self._lock(fcntl.LOCK_SH)
+        return self._lock(is_reporter=True)
 
     def awaits_report(self, group: str, resources: Sequence[str]) -> bool:
         """Return whether this replica must not rejoin yet, because the status would then show nothing but "in sync".
@@ -84,15 +84,15 @@ class DivergenceIndex:
         if all(divergence.is_reported for divergence in own):
             return False
         try:
-            os.close(self._lock(fcntl.LOCK_EX | fcntl.LOCK_NB))
+            os.close(self._lock(is_reporter=False))
         except BlockingIOError:
             return True
         return False
 
-    def _lock(self, operation: int) -> int:
-        descriptor = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    def _lock(self, *, is_reporter: bool) -> int:
+        descriptor = portable_files.open_for_lock(self._directory)
         try:
-            fcntl.flock(descriptor, operation)
+            portable_files.lock(descriptor, wait=is_reporter, shared=is_reporter)
         except OSError:
             os.close(descriptor)
             raise
