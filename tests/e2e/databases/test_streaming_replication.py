@@ -76,6 +76,8 @@ def test_j4_replicated_postgresql_loses_no_acknowledged_commit() -> None:
     with replicated_database() as harness:
         harness.run_faults(FAULTS)
         harness.run_random_faults(FAULTS)
+        harness.cluster.settle("db", timeout=RECOVERY_SECONDS)
+        assert "divergedWrites" not in harness.cluster.group("db")
 
 
 @proves("J4")

@@ -57,6 +57,7 @@ def test_d2_power_loss_loses_no_acknowledged_write_and_replica_catches_up(env: D
     until(lambda: len(env.acknowledged()) > before + 50, 20, "the client to continue")
     env.cluster.restore()
     assert_replicas_consistent(env, since=before)
+    assert "divergedWrites" not in env.cluster.group("shop")
 
 
 @pytest.mark.deep
@@ -68,6 +69,7 @@ def test_d2_isolated_node_acknowledges_nothing_that_its_successor_lacks(env: Dir
     until(lambda: len(env.acknowledged()) > before + 50, 20, "the client to continue")
     env.cluster.restore()
     assert_replicas_consistent(env, since=before)
+    assert "divergedWrites" not in env.cluster.group("shop")
 
 
 @pytest.mark.deep

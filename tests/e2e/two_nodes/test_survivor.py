@@ -193,6 +193,7 @@ def test_last_of_three_promotes_its_database_without_a_backup() -> None:
         recover(pair, "n2")
         pair.assert_nothing_lost("n2")
         assert_peer_rejoins_unnoticed(pair)
+        assert not any("divergedWrites" in group for group in pair.status("n2")["groups"]), "n1 was really off"
         pair.lab.power_off("n2")
         pair.wait_for_clients()
         pair.assert_nothing_lost("n1")
