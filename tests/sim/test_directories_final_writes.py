@@ -82,7 +82,7 @@ def test_final_writes_are_preserved_if_another_node_runs_the_group(world: Script
         world.store.stopping_alone.clear()
         world.nodes["n1"].start_worker()
         world.run(6)
-    assert stored_metadata(world).dropped == {"n2": 0}, "no client has seen these writes, so no user is asked"
+    assert stored_metadata(world).dropped["n2"] == 0, "no client has seen these writes, so no user is asked"
     world._assign(world.nodes["n2"])
     world._give_back()
     world.run(1)

@@ -14,6 +14,7 @@ import pytest
 from hasys.config.state.quarantine import disk_usage
 from hasys.resources.postgresql import control_data, divergence, partial_copy, standby, synchronous_standby_names
 from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.resources.postgresql.sql_session import QueryFailed
 from tests.integration.postgresql.kernel.divergence import ROWS_QUERY, fail_over_after, rejoin
 from tests.integration.postgresql.kernel.environment import BIN_DIR, PORT, Environment, Node, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import (
@@ -107,7 +108,7 @@ async def test_user_is_not_asked_about_commits_that_were_waiting_for_the_new_pri
     await env.wait_until(lambda: successor.name in control_data.read_marker(former.cluster).followers)
     with former.paused("walsender"):
         former.partitioned = True
-        with pytest.raises(TimeoutError):
+        with pytest.raises(QueryFailed):
             await former.query("insert into r values (1)", timeout=2)
         await former.power_off()
     former.partitioned = False

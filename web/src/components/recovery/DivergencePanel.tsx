@@ -16,7 +16,7 @@ export function DivergencePanel({ cluster, view }: { cluster: Cluster; view: Gro
   if (!view.divergedWrites.length) return null
   const group = view.name
   const node = getRespondingNodes(cluster).find((name) => name in view.nodes)
-  const command = (side: string) => ['quarantine', 'resolve', group, '--keep', side, '--yes']
+  const resolveCommand = (side: string) => ['quarantine', 'resolve', group, '--keep', side, '--yes']
   const writes = <p>{describeDivergedWrites(view, i18n).join(' ')}</p>
   return (
     <Panel title={t('quarantine.choiceTitle')}>
@@ -30,7 +30,7 @@ export function DivergencePanel({ cluster, view }: { cluster: Cluster; view: Gro
               label={t('quarantine.keepCurrent')}
               title={t('quarantine.keepCurrentTitle', { group })}
               node={node}
-              command={command('current')}
+              command={resolveCommand('current')}
             >
               {writes}
               <p>{t('quarantine.keepCurrentDescription')}</p>
@@ -40,7 +40,7 @@ export function DivergencePanel({ cluster, view }: { cluster: Cluster; view: Gro
               label={t('quarantine.keepQuarantined')}
               title={t('quarantine.keepQuarantinedTitle', { group })}
               node={node}
-              command={command('quarantined')}
+              command={resolveCommand('quarantined')}
               confirmationText={group}
             >
               {writes}
