@@ -283,6 +283,8 @@ class State:
     """What a primary that is stopping waits for."""
     is_path_missing: bool = field(default=False, metadata={"omit_empty": True})
     """Whether it has failed because one of the directories does not exist."""
+    checkpoint: str = field(default="", metadata={"omit_empty": True})
+    """For a secondary replica, the hexadecimal ``max_id`` of the newest checkpoint when the worker opened it."""
 
 
 @dataclass(frozen=True, slots=True)

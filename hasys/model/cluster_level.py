@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+REPLICA_COMPARISON = 36
+"""Replicas report how far their data reaches, which shows a node that was reverted to a snapshot."""
 GUESTS = 35
 """The nodes can move the files of a libvirt guest, and return a guest to libvirt."""
 APPLICATION_DRILLS = 35
@@ -116,7 +118,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = GUESTS
+HIGHEST_FEATURE_LEVEL = REPLICA_COMPARISON
 """The highest level of a feature or an operation type in this module."""
 
 

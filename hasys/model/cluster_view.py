@@ -231,6 +231,8 @@ class DirectoryReplica:
     """The nodes in ``remote_followers`` that are too far behind to catch up during a graceful stop."""
     shutdown_boot_id: str = ""
     """The last boot that the node ended with a shutdown without a majority."""
+    checkpoint: str = ""
+    """The newest checkpoint when the worker started, or "" if that is unknown. Later checkpoints sort higher."""
 
 
 @value_class

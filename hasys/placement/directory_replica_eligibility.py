@@ -459,10 +459,12 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
     if in_sync := record.in_sync_nodes(incarnations):
         _permit_last_primary(builder, group, in_sync, incarnations)
         return
-    # Other replicas must wait until the last primary gives the set back. A primary whose replica was modified does so
-    # when the group moves.
+    # Other replicas must wait until the last primary gives the set back. A primary whose replica was modified or
+    # reverted does so when the group moves.
+    outdated = _find_outdated_members(group, incarnations)
     steps_down = record.writer in incarnations and is_externally_modified(record.writer, group)
-    allowed = {record.writer} if record.kept and not steps_down else record.members.keys()
+    is_kept = record.kept and not steps_down and record.writer not in outdated
+    allowed = {record.writer} if is_kept else record.members.keys() - outdated
     usable = [
         node for node in record.members if incarnations.get(node) and node in allowed and not _is_blank(node, group)
     ]
@@ -499,6 +501,20 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
                 group=group.name,
             )
         builder.add_group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
+
+
+def _find_outdated_members(group: Group, incarnations: Mapping[str, str]) -> set[str]:
+    """Return the rebooted members of the in-sync set that lack the newest checkpoint of another reachable one.
+
+    Their disks may have been reverted to a snapshot, which the record cannot show. If they have merely lost power
+    during that checkpoint, the other member has every synced write too.
+    """
+    checkpoints = {
+        node: checkpoint
+        for node in group.record.directories.members
+        if incarnations.get(node) and (checkpoint := group.directory_replicas[node].checkpoint)
+    }
+    return {node for node, checkpoint in checkpoints.items() if checkpoint < max(checkpoints.values())}
 
 
 def _permit_last_primary(

@@ -1711,6 +1711,25 @@ class ChangeCopiesRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
+    class Cede(_message.Message):
+        """Makes the replica on `successor`, which has all WAL of this node's replica and more, the only authoritative one."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SUCCESSOR_FIELD_NUMBER: _builtins.int
+        successor: _builtins.str
+        def __init__(
+            self,
+            *,
+            successor: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["successor", b"successor"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class Upgrade(_message.Message):
         """Switches to the instance `cluster` of a newer major version. The old instances on `holders` have all of its
         WAL, which ends at `floor`.
@@ -1915,6 +1934,7 @@ class ChangeCopiesRequest(_message.Message):
     UPGRADE_FIELD_NUMBER: _builtins.int
     ROLLBACK_FIELD_NUMBER: _builtins.int
     FINISH_FIELD_NUMBER: _builtins.int
+    CEDE_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     group: _builtins.str
     name: _builtins.str
@@ -1945,6 +1965,8 @@ class ChangeCopiesRequest(_message.Message):
     def rollback(self) -> Global___ChangeCopiesRequest.Rollback: ...
     @_builtins.property
     def finish(self) -> Global___ChangeCopiesRequest.Finish: ...
+    @_builtins.property
+    def cede(self) -> Global___ChangeCopiesRequest.Cede: ...
     def __init__(
         self,
         *,
@@ -1963,12 +1985,13 @@ class ChangeCopiesRequest(_message.Message):
         upgrade: Global___ChangeCopiesRequest.Upgrade | None = ...,
         rollback: Global___ChangeCopiesRequest.Rollback | None = ...,
         finish: Global___ChangeCopiesRequest.Finish | None = ...,
+        cede: Global___ChangeCopiesRequest.Cede | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "finish", b"finish", "lead", b"lead", "pair", b"pair", "put", b"put", "replace", b"replace", "rollback", b"rollback", "seal", b"seal", "upgrade", b"upgrade"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "cede", b"cede", "change", b"change", "claim", b"claim", "finish", b"finish", "lead", b"lead", "pair", b"pair", "put", b"put", "replace", b"replace", "rollback", b"rollback", "seal", b"seal", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "epoch", b"epoch", "finish", b"finish", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "put", b"put", "replace", b"replace", "rollback", b"rollback", "seal", b"seal", "upgrade", b"upgrade"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "cede", b"cede", "change", b"change", "claim", b"claim", "epoch", b"epoch", "finish", b"finish", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "put", b"put", "replace", b"replace", "rollback", b"rollback", "seal", b"seal", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim", "replace", "put", "upgrade", "rollback", "finish"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim", "replace", "put", "upgrade", "rollback", "finish", "cede"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 

@@ -3455,6 +3455,7 @@ class PostgreSQLReplica(_message.Message):
     RESTORE_FIELD_NUMBER: _builtins.int
     REBUILD_BYTES_FIELD_NUMBER: _builtins.int
     INCOMPLETE_FIELD_NUMBER: _builtins.int
+    WAL_FIELD_NUMBER: _builtins.int
     timeline: _builtins.int
     position: _builtins.int
     """The byte position up to which the WAL is on disk."""
@@ -3484,6 +3485,10 @@ class PostgreSQLReplica(_message.Message):
     def restore(self) -> Global___PostgreSQLRestore:
         """Set while the node has an unfinished restore."""
 
+    @_builtins.property
+    def wal(self) -> Global___PostgreSQLWal:
+        """The WAL in the files of a server that has not streamed since it was stopped. From cluster level 36."""
+
     def __init__(
         self,
         *,
@@ -3498,14 +3503,63 @@ class PostgreSQLReplica(_message.Message):
         restore: Global___PostgreSQLRestore | None = ...,
         rebuild_bytes: _builtins.int = ...,
         incomplete: _builtins.bool = ...,
+        wal: Global___PostgreSQLWal | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "restore", b"restore"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "restore", b"restore", "wal", b"wal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "incomplete", b"incomplete", "position", b"position", "rebuild_bytes", b"rebuild_bytes", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "incomplete", b"incomplete", "position", b"position", "rebuild_bytes", b"rebuild_bytes", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version", "wal", b"wal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PostgreSQLReplica: _TypeAlias = PostgreSQLReplica  # noqa: Y015
+
+@_typing.final
+class PostgreSQLWal(_message.Message):
+    """Describes how far the WAL of a replica reaches. It is empty if the replica has no usable data."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class EndsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    SYSTEM_FIELD_NUMBER: _builtins.int
+    ENDS_FIELD_NUMBER: _builtins.int
+    system: _builtins.str
+    """The system identifier of the data."""
+    @_builtins.property
+    def ends(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """The byte position up to which the replica has each timeline of its history."""
+
+    def __init__(
+        self,
+        *,
+        system: _builtins.str = ...,
+        ends: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ends", b"ends", "system", b"system"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLWal: _TypeAlias = PostgreSQLWal  # noqa: Y015
 
 @_typing.final
 class PostgreSQLBackupStatus(_message.Message):
@@ -3954,6 +4008,7 @@ class DirectoryCopy(_message.Message):
     LISTED_FIELD_NUMBER: _builtins.int
     SHUTDOWN_BOOT_ID_FIELD_NUMBER: _builtins.int
     PATH_MISSING_FIELD_NUMBER: _builtins.int
+    CHECKPOINT_FIELD_NUMBER: _builtins.int
     life: _builtins.str
     """The incarnation of the replica. Empty if the replica is unusable."""
     files: _builtins.bool
@@ -3964,6 +4019,8 @@ class DirectoryCopy(_message.Message):
     """The last boot that the node ended with a shutdown without a majority. An incarnation begins with such an ID."""
     path_missing: _builtins.bool
     """The replica is broken because one of its directories does not exist."""
+    checkpoint: _builtins.str
+    """The newest checkpoint that a secondary replica had when its worker started. Later ones sort higher. From cluster level 36."""
     @_builtins.property
     def notes(self) -> Global___CopyNotes:
         """The replica metadata. Absent if there is no replica yet."""
@@ -3987,10 +4044,11 @@ class DirectoryCopy(_message.Message):
         listed: _builtins.int = ...,
         shutdown_boot_id: _builtins.str = ...,
         path_missing: _builtins.bool = ...,
+        checkpoint: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["notes", b"notes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["files", b"files", "life", b"life", "listed", b"listed", "notes", b"notes", "others", b"others", "owners", b"owners", "path_missing", b"path_missing", "shutdown_boot_id", b"shutdown_boot_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "files", b"files", "life", b"life", "listed", b"listed", "notes", b"notes", "others", b"others", "owners", b"owners", "path_missing", b"path_missing", "shutdown_boot_id", b"shutdown_boot_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

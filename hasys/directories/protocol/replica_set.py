@@ -484,7 +484,8 @@ class ReplicaSet:
         self._settle_log()
         self._stream.number += 1
         self._checkpoint_number = self._stream.number
-        return self.checkpoints.open(self.id_generator.max_id(), broadcast)
+        # An ID is used up so that the checkpoints have an order even if no object is created between them.
+        return self.checkpoints.open(self.id_generator.next(), broadcast)
 
     def start_batch_checkpoint(self) -> Checkpoint:
         """Start and return the checkpoint of a batch. The asynchronous replica reaches it later than the others."""

@@ -279,6 +279,8 @@ class OpenReplica:
             self.metadata_file.metadata = ReplicaMetadata(settings.identity)
         self.log = IntentLogFile(self._metadata_fd, writer, serials.log)
         undo.callback(self.log.close)
+        self.checkpoint_at_open = max((each.max_id for each in self.log.durable_checkpoints()), default=b"")
+        """The ``max_id`` of the newest checkpoint that was on the disk, which rises with every checkpoint."""
 
     def _own_path(self, name: str) -> str:
         return f"{self._metadata_path}/{METADATA_DIR}/{name}"

@@ -284,6 +284,7 @@ class Worker:
                 error = error or _describe_modified_replica(opened.settings, self._finding)
             error = error or self._whole_copy.describe() or self._divergence_hold.describe()
             state = State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
+            state = replace(state, checkpoint=opened.checkpoint_at_open.hex())
             return state if self._deferred_start is None else replace(state, progress=self._work.count)
         in_sync_set, nodes = primary.status()
         error, record_count = self._error or primary.error, primary.intent_log_record_count()

@@ -384,3 +384,20 @@ def test_standby_that_was_shut_down_waits_for_the_saved_state(shutdown_boot_id: 
 
     (cause,) = (event.cause for event in decide(view, NOW).events if event.reason == "CommitsGivenUp")
     assert has_message(cause, "placement.final_writes_given_up", node="n1") == (shutdown_boot_id == "old")
+
+
+@pytest.mark.parametrize("is_kept", [False, True], ids=["witness", "pair"])
+@pytest.mark.parametrize(
+    ("checkpoints", "permitted"),
+    [(("0a", "0b"), "n2"), (("0b", "0a"), "n1"), (("0b", "0b"), "n1"), (("", "0b"), "n1")],
+    ids=["primary reverted", "standby reverted", "equal", "unknown"],
+)
+def test_rebooted_replica_with_the_newest_checkpoint_is_permitted(
+    checkpoints: tuple[str, str], permitted: str, is_kept: bool
+) -> None:
+    reports = {
+        node: DirectoryReplica(f"{BOOT}.9", checkpoint=checkpoint)
+        for node, checkpoint in zip(("n1", "n2"), checkpoints, strict=True)
+    }
+    group = make_group(replace(IN_SYNC_SET, kept=is_kept), reports=reports)
+    assert decide_for(group).groups["shop"].directories.permitted == permitted

@@ -281,6 +281,7 @@ def to_replica_status(
         owners=owners,
         others={node: _to_peer_status(peer, now, level) for node, peer in state.nodes.items()},
         listed=state.listed,
+        checkpoint=state.checkpoint if level >= cluster_level.REPLICA_COMPARISON else "",
     )
     status = pb.CopyStatus(state=_STATE_BY_ROLE.get(Role(state.role), "Broken"), directory=replica)
     set_reported_prose(status, message=error)
