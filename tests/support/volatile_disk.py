@@ -67,6 +67,17 @@ class VolatileDisk:
                 run("sh", "-ec", 'cp --sparse=always "$0" "$0.new"; mv "$0.new" "$0"', str(self._image), timeout=300)
             self._mount(self._image)
 
+    def take_snapshot(self) -> None:
+        """Copy the blocks of the disk. The caller has stopped its users."""
+        self.sync()
+        run("cp", "--sparse=always", str(self._image), f"{self._image}.snapshot", timeout=300)
+
+    def revert(self) -> None:
+        """Return to the last snapshot, and use it up. The disk has no users."""
+        self.unmount()
+        Path(f"{self._image}.snapshot").rename(self._image)
+        self._mount(self._image)
+
     def unmount(self) -> None:
         run("umount", "--lazy", str(self.path))
         self.path.rmdir()  # This detaches the copies of the mount in other namespaces.

@@ -36,6 +36,15 @@ def test_dead_disk_fails_over_and_one_command_starts_a_lone_server(topology: str
 
 
 @pytest.mark.deep
+@pytest.mark.parametrize("target", ["active", "standby"])
+@pytest.mark.parametrize("topology", ["two-nodes", "alone-allowed", "gateway", "arbiter", "witness"])
+def test_server_that_is_reverted_to_a_snapshot_takes_no_write_out_of_service(topology: str, target: str) -> None:
+    script = [f"{fault}:{target}" for fault in ("revert", "revert-in-blackout", "revert-past-switchover")]
+    with running_world(TOPOLOGIES[topology], ["postgresql", "directory"], print, with_controls=True) as world:
+        assert run(world, seed=1, script=script, records=Path(f"out/lifecycle-revert-{topology}")) == len(script)
+
+
+@pytest.mark.deep
 def test_administrator_notices_a_loss_that_was_announced_without_a_date(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(advice, "find_loss_dates", lambda output, group: [])
     with running_world(TOPOLOGIES["gateway"], ["directory"], print) as world:

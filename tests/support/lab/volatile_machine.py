@@ -62,6 +62,21 @@ class VolatileMachine(Machine):
             if self.disk in self._disks:
                 self._disks[self.disk].sync()
 
+    def take_snapshot(self) -> None:
+        """Copy all disks at one instant, without the memory. A running machine is frozen meanwhile."""
+        with self._lock, ExitStack() as stack:
+            if self.on:
+                (self.cgroup / "cgroup.freeze").write_text("1")
+                stack.callback((self.cgroup / "cgroup.freeze").write_text, "0")
+            for disk in self._disks.values():
+                disk.take_snapshot()
+
+    def revert(self) -> None:
+        """Return the disks of a machine that is off to the last snapshot."""
+        assert not self.on, f"{self.name} is on"
+        for disk in self._disks.values():
+            disk.revert()
+
     def _halt(self) -> None:
         with self._lock, ExitStack() as stack:
             if self.on and not (self.root / "run/halt").exists():  # A graceful shutdown loses nothing.

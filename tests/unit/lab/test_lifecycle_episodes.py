@@ -59,7 +59,7 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Callable[..., World]:
             monkeypatch.setitem(faults.FAULTS, each.name, replace(each.fault, inject=lambda *_: nullcontext()))
         workload = client(serves)
         workload.configure_mock(name="db", is_tracked=False, addresses={"home": ""}, serving_sites=lambda _: [])
-        cluster = Mock(nodes=("n1", "n2"), members=("n1", "n2"), folder=Path(), wait_settled=lambda _: "n1")
+        cluster = Mock(nodes=("n1", "n2"), members=("n1", "n2"), folder=Path(), wait_settled=lambda _, **__: "n1")
         world = World(cluster, TOPOLOGIES["gateway"], [workload], Mock(), print, watch=Mock(unsafe=True))
         world.watch.asked.return_value = {}
         world.controls = {"n1": client(twin_serves), "n2": client(always)}

@@ -84,7 +84,8 @@ class Episode:
         for group in (group for group, active in actives.items() if active != node):
             world.command(node, "switchover", group, "--to", node, "--timeout", "90s")
             steps.restore(world, self._rng)
-        self._holders = {group: world.cluster.wait_settled(group) for group in actives}
+        is_redundant = bool(world.topology.tiebreaker)
+        self._holders = {group: world.cluster.wait_settled(group, redundant=is_redundant) for group in actives}
         checks.eventually(self._silent_controls, "the controls did not serve")
 
     def _silent_controls(self) -> str:

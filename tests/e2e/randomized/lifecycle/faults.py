@@ -10,14 +10,16 @@ from functools import partial
 from itertools import cycle, islice
 from random import Random
 
+from hasys.directories.protocol.connected_replica_state import ReplicationLimits
 from hasys.lab.machine import Machine
-from tests.e2e.randomized.lifecycle import fileserver
+from tests.e2e.randomized.lifecycle import fileserver, steps
 from tests.e2e.randomized.lifecycle.availability import Damage, ListedCase, other_node
 from tests.e2e.randomized.lifecycle.steps import BOOT_SECONDS
 from tests.e2e.randomized.lifecycle.topologies import ARBITER, EPISODE_TOPOLOGIES, ROUTER, Topology
 from tests.e2e.randomized.lifecycle.world import World
 from tests.support.lab.faults import certificates, clocks, disks, memory, network, processes
 from tests.support.lab.faults.disks import DATA, SYSTEM
+from tests.support.lab.volatile_machine import VolatileMachine
 
 TARGETS = ACTIVE, STANDBY, TIEBREAKER, REMOTE = "active", "standby", "tiebreaker", "dr"
 _NODES = ACTIVE, STANDBY, REMOTE
@@ -25,6 +27,9 @@ _HOUR, _YEAR = 3600, 365 * 86400
 _SWITCH_BOOT_SECONDS = 60.0
 _ALONE_SECONDS = 20.0
 """Long enough for the Active to drop a lost replica and to acknowledge writes alone."""
+_AFTER_SNAPSHOT_SECONDS = 5.0
+_CHECKPOINT_SECONDS = ReplicationLimits().checkpoint_interval
+"""If all replicas of a directory have rebooted, only a later checkpoint shows which of them is newer."""
 _DEVICE_FAULTS = {ROUTER: ("away", "packet-loss", "rate-limit"), ARBITER: ("away",), "": ()}
 """The faults of a tiebreaker that is not a member."""
 
@@ -48,6 +53,8 @@ class Fault:
     """Whether the effect may appear only after a minute."""
     needs_failover: bool = False
     """Whether it stops the service on a single server too, but hasys must notice that and use the other node."""
+    destroys_data: bool = False
+    """Whether only the other server keeps the data, so that the fault is drawn only for an intact cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +124,7 @@ def _can_follow(loss: Injection, second: Injection) -> bool:
     # If hasys cannot run on the last node, only 'recover --standalone' helps, which needs systemd.
     needs_systemd = gone == (STANDBY,) and second.targets == (ACTIVE,) and second.fault.damage is Damage.HASYS
     needs_systemd &= second.name != "failing-agent"  # The running services do not depend on it.
-    return second.targets != gone and not second.fault.listed_case and not needs_systemd
+    return second.targets != gone and not (second.fault.listed_case or second.fault.destroys_data or needs_systemd)
 
 
 def _machines(world: World, names: Sequence[str]) -> list[Machine]:
@@ -181,6 +188,31 @@ def _outdated_replica(world: World, names: Sequence[str]) -> Iterator[None]:
         yield
 
 
+def _revert(
+    world: World, names: Sequence[str], *, moves: bool = False, in_blackout: bool = False
+) -> AbstractContextManager[None]:
+    """Snapshot the disks of a node, let the clients write, and boot the node from the snapshot.
+
+    The other server has every acknowledged write, so none may leave the service. The twin only reboots.
+    """
+    machine, actives = world.cluster.machine(names[0]), {w.name: world.active(w.name) for w in world.workloads}
+    assert isinstance(machine, VolatileMachine)
+    machine.take_snapshot()
+    for group, active in actives.items():
+        # The snapshot's pause may have caused a failover. With a move there and back, the roles stay as named.
+        for node in (other_node(active), active) if moves else (active,):
+            steps.restore(world, Random(0))
+            if world.active(group) != node:
+                world.command(node, "switchover", group, "--to", node, "--timeout", "90s")
+    steps.restore(world, Random(0))
+    time.sleep(_AFTER_SNAPSHOT_SECONDS + _CHECKPOINT_SECONDS * in_blackout)
+    others = [name for name in world.powered() if in_blackout and name != machine.name]
+    with away(world, [*others, machine.name]):
+        machine.revert()
+        time.sleep(BOOT_SECONDS)
+    return nullcontext()
+
+
 def _stun(seconds: float, world: World, names: Sequence[str]) -> AbstractContextManager[None]:
     with processes.stunned(*_machines(world, names)):
         time.sleep(seconds)
@@ -229,6 +261,9 @@ FAULTS: dict[str, Fault] = {
     "blackout": Fault(lambda world, _: _reboot(world, world.cluster.members), targets=(ACTIVE,)),
     "lone-boot": Fault(_lone_boot, targets=(ACTIVE, STANDBY), listed_case=ListedCase.ONE_SERVER),
     "outdated-replica": Fault(_outdated_replica, targets=(STANDBY,), listed_case=ListedCase.OUTDATED),
+    "revert": Fault(_revert, targets=(ACTIVE, STANDBY), destroys_data=True),
+    "revert-in-blackout": Fault(partial(_revert, in_blackout=True), targets=(ACTIVE, STANDBY), destroys_data=True),
+    "revert-past-switchover": Fault(partial(_revert, moves=True), targets=(ACTIVE, STANDBY), destroys_data=True),
     "failing-disks": Fault(_each(disks.failing, SYSTEM, DATA, with_lab=True), Damage.SERVER),
     "failing-system-disk": Fault(_each(disks.failing, SYSTEM, with_lab=True), Damage.HASYS, _NODES),
     "failing-data-disk": Fault(_each(disks.failing, DATA, with_lab=True), Damage.SERVER, _NODES),

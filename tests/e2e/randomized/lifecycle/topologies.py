@@ -39,6 +39,7 @@ TOPOLOGIES = {
     for topology in (
         Topology("witness"),
         Topology("two-nodes", witness=None, options=("--policy", "safe")),
+        Topology("alone-allowed", witness=None, options=("--policy", "alone-allowed")),
         Topology("dr-site", observers=(DR_NODE,), options=("--site", f"{DR_NODE}={DR_SITE}")),
         Topology("three-sites", options=("--site", f"n2={DR_SITE}", "--site", "w=daejeon")),
         Topology("gateway", witness=None, device=ROUTER),

@@ -207,6 +207,7 @@ class Directory(_Files):
 
     def resources(self, first_replica: str) -> list[dict[str, Any]]:
         spec = {"path": self.path, "firstCopy": first_replica, **self.options}
+        spec |= {"bothMayWrite": True} if self.topology.name == "alone-allowed" else {}
         return [self._object("ReplicatedDirectory", "data", spec), self._service()]
 
     def on_disk(self, node: str) -> Path:
@@ -417,6 +418,7 @@ VARIANTS: dict[str, type[Workload]] = {"write-back": WriteBackDirectory, Cache.n
 """The workloads that run only on request. The first replaces another, and only the administrator checks the second."""
 
 
-def is_supported(workload: str, topology: Topology) -> bool:
-    """Return False for the workloads that need a third vote or a tiebreaker, if the topology has none."""
-    return bool({Promotable.name: topology.witness, PostgreSQL.name: topology.tiebreaker}.get(workload, True))
+def is_supported(workload: str, topology: Topology, *, in_episodes: bool = False) -> bool:
+    """Return False for the workloads that need a third vote or, in the steps, a tiebreaker if the topology has none."""
+    needs = {Promotable.name: topology.witness, PostgreSQL.name: topology.tiebreaker or in_episodes}
+    return bool(needs.get(workload, True))

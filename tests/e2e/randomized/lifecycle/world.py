@@ -204,7 +204,8 @@ def running_world(
         if arbiter:
             arbiter.configure_nodes(cluster)
         cluster.start(prefix=clocks.boot_prefix(lab) if with_controls else ())
-        workloads = [(WORKLOADS | VARIANTS)[kind](cluster, topology) for kind in kinds if is_supported(kind, topology)]
+        supported = (kind for kind in kinds if is_supported(kind, topology, in_episodes=with_controls))
+        workloads = [(WORKLOADS | VARIANTS)[kind](cluster, topology) for kind in supported]
         for workload in workloads:
             workload.prepare()
         cluster.wait_ready(90)
