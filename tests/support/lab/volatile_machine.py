@@ -63,11 +63,8 @@ class VolatileMachine(Machine):
                 self._disks[self.disk].sync()
 
     def take_snapshot(self) -> None:
-        """Copy all disks at one instant, without the memory. A running machine is frozen meanwhile."""
-        with self._lock, ExitStack() as stack:
-            if self.on:
-                (self.cgroup / "cgroup.freeze").write_text("1")
-                stack.callback((self.cgroup / "cgroup.freeze").write_text, "0")
+        """Copy all disks, without the memory. The machine must be off or stunned."""
+        with self._lock:
             for disk in self._disks.values():
                 disk.take_snapshot()
 

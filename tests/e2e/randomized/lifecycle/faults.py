@@ -197,7 +197,8 @@ def _revert(
     """
     machine, actives = world.cluster.machine(names[0]), {w.name: world.active(w.name) for w in world.workloads}
     assert isinstance(machine, VolatileMachine)
-    machine.take_snapshot()
+    with processes.stunned(*_machines(world, names)):
+        machine.take_snapshot()
     for group, active in actives.items():
         # The snapshot's pause may have caused a failover. With a move there and back, the roles stay as named.
         for node in (other_node(active), active) if moves else (active,):
