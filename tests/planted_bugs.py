@@ -70,6 +70,26 @@ PAST_FAULTS = {
             "sim/test_paused_active.py",
         ),
     ),
+    "reverted-primary-rewinds-standby": Fault(
+        "0.7.0",
+        "A PostgreSQL primary that booted from a snapshot of its disks rewound the standby that had the later commits.",
+        Bug(
+            "resources/postgresql/boot_comparison.py",
+            "for peer, history in histories.items() if history.extends(own)",
+            "for peer, history in histories.items() if False",
+            "unit/resources/postgresql/test_boot_comparison.py",
+        ),
+    ),
+    "reverted-directory-starts-after-blackout": Fault(
+        "0.7.0",
+        "After a blackout, a directory replica that was reverted to a snapshot replaced the newer files of the other.",
+        Bug(
+            "placement/directory_replica_eligibility.py",
+            "if checkpoint < max(checkpoints.values())",
+            "if False",
+            "unit/placement/test_directory_replica_eligibility.py",
+        ),
+    ),
     "paused-node-writes-shared-disk": Fault(
         "0.6.0",
         "A virtual machine that was paused past a failover overwrote synced data on a shared disk when it resumed.",

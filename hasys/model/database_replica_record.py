@@ -227,7 +227,14 @@ class Replace:
     """The highest timeline in the WAL archive, which a new cluster has not allocated itself."""
 
 
-Change = Begin | Lead | Pair | Seal | Claim | Replace
+@value_class
+class Cede:
+    """A request to make another replica the only authoritative one, because it has all WAL of this one and more."""
+
+    successor: str
+
+
+Change = Begin | Lead | Pair | Seal | Claim | Replace | Cede
 
 
 def check_generation(generation: int, expected: int) -> None:
@@ -316,6 +323,8 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
             updated = replace(
                 record, partner=partner, floor=floor, standbys=standbys, acknowledgements=acknowledgements
             )
+        case Cede(successor):
+            updated = replace(record.without_standbys(), primary=successor)
         case Seal():
             updated = replace(record, sealed=True)
         case Claim():

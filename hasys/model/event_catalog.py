@@ -800,6 +800,12 @@ _REASONS = (
         "is in the node's quarantine.",
     ),
     EventReason(
+        "ReplicaReverted", N, "{resource} on {node} had older data than its standby: {cause}",
+        meaning="After a boot, the last primary lacked WAL that it had sent to a standby. Its disks were probably "
+        "reverted to a snapshot. It fetches that WAL before it serves, or the standby takes over. To return the "
+        "database to an earlier time, use `hasys data restore`.",
+    ),
+    EventReason(
         "SlotsLost", W, "{resource} on {node} lost replication slots: {cause}",
         meaning="The new primary had no usable copy of these slots, or PostgreSQL invalidated them to protect the WAL "
         "disk.",

@@ -18,6 +18,7 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import (
     Begin,
+    Cede,
     Change,
     Claim,
     Lead,
@@ -134,6 +135,8 @@ def _change_from_request(request: api_pb2.ChangeCopiesRequest) -> Change:
             return Pair(
                 request.pair.partner, request.pair.floor, tuple(request.pair.standbys), request.pair.acknowledgements
             )
+        case "cede":
+            return Cede(request.cede.successor)
         case "seal":
             return Seal()
         case "claim":

@@ -120,6 +120,16 @@ def local_history(
     cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: UpstreamState
 ) -> list[WalSpan] | None:
     """Return the history of the newest timeline on which this replica has WAL, or None if its history file is lost."""
+    head, forks = read_newest_timeline(cluster, control, marker, upstream.segment_size)
+    if head in forks or head == 1:
+        return history_spans(forks.get(head, {}), head)
+    return history_spans(upstream.forks, head) if head in (*upstream.forks, upstream.timeline) else None
+
+
+def read_newest_timeline(
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, segment_size: int
+) -> tuple[int, dict[int, dict[int, int]]]:
+    """Return the newest timeline on which this replica has WAL, and the forks in each of its history files."""
     files = {
         timeline: read_regular(file).decode(errors="replace")
         for timeline, file in control_data.history_files(cluster).items()
@@ -134,12 +144,10 @@ def local_history(
         head = max(head, marker.line)
     # The control file names a new timeline only some time after a standby has received WAL on it.
     replayed = max(control.min_recovery_lsn, control.checkpoint)
-    for timeline in sorted({segment.timeline for segment in list_segments(cluster, upstream.segment_size)}):
+    for timeline in sorted({segment.timeline for segment in list_segments(cluster, segment_size)}):
         if not control.was_primary and forks.get(timeline, {}).get(head, -1) >= replayed:
             head = timeline
-    if head in forks or head == 1:
-        return history_spans(forks.get(head, {}), head)
-    return history_spans(upstream.forks, head) if head in (*upstream.forks, upstream.timeline) else None
+    return head, forks
 
 
 def list_segments(cluster: PostgresCluster, segment_size: int) -> list[WalSegment]:

@@ -7,7 +7,7 @@ from the former primary. Too few standbys are then left for that primary to ackn
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC
 
@@ -66,8 +66,9 @@ async def catch_up_and_claim(
     positions = await _collect_final_positions(context, record, others)
     if len(positions) + 1 < standbys.read_quorum:
         raise TemporaryError(_describe_missing(context, record, positions))
+    timeout = TIMEOUT_SECONDS if standbys.is_synchronous else OPTIONAL_SECONDS
     for peer in sorted(positions, key=positions.__getitem__, reverse=True):
-        if not await _fetch_wal(context, peer, positions[peer], settings, record) and standbys.is_synchronous:
+        if not await fetch_wal(context, peer, positions[peer], settings, timeout) and standbys.is_synchronous:
             raise TemporaryError(
                 msg("postgresql.catch_up_failed", "cannot fetch the latest WAL from {node}", node=peer.name)
             )
@@ -120,7 +121,11 @@ async def _collect_final_positions(
 
 
 def _describe_missing(context: ReplicaContext, record: ReplicaRecord, positions: Mapping[Peer, int]) -> str:
-    missing = set(record.standbys) - {context.node, *(peer.name for peer in positions)}
+    return describe_wait(set(record.standbys) - {context.node, *(peer.name for peer in positions)})
+
+
+def describe_wait(missing: Iterable[str]) -> str:
+    """Return the status of a promotion that waits for the replicas on these nodes."""
     return msg(
         "postgresql.waiting_for_standbys",
         "waiting for the replica on {names}, which may have newer commits",
@@ -128,10 +133,10 @@ def _describe_missing(context: ReplicaContext, record: ReplicaRecord, positions:
     )
 
 
-async def _fetch_wal(
-    context: ReplicaContext, peer: Peer, target: int, settings: Mapping[str, str], record: ReplicaRecord
+async def fetch_wal(
+    context: ReplicaContext, peer: Peer, target: int, settings: Mapping[str, str], timeout: float
 ) -> bool:
-    """Stream from the standby on ``peer`` up to ``target``. Return False if the transfer makes no progress."""
+    """Stream from the standby on ``peer`` up to ``target``. Return False after ``timeout`` without progress."""
     session = context.server.session
     position = await session.query_value(f"select {_POSITION}")
     if position >= target:
@@ -139,7 +144,6 @@ async def _fetch_wal(
     context.set_state(
         ReplicaState.STARTING, msg("postgresql.catching_up", "fetching the latest WAL from {node}", node=peer.name)
     )
-    timeout = TIMEOUT_SECONDS if record.standby_set.is_synchronous else OPTIONAL_SECONDS
     conninfo = context.settings.primary_conninfo(peer.host, context.node, context.password)
     context.settings.write_standby_settings(**settings, primary_conninfo=conninfo, primary_slot_name="")
     context.server.reload()

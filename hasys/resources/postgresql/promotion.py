@@ -16,7 +16,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import Begin, Lead, ReplicaRecord
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.postgresql import control_data, pre_adoption_checks, unlogged_table_preservation
+from hasys.resources.postgresql import boot_comparison, control_data, pre_adoption_checks, unlogged_table_preservation
 from hasys.resources.postgresql.config_maintenance import (
     bypass_config_errors,
     refresh_primary_config_forever,
@@ -75,6 +75,7 @@ class PrimaryRole:
         """Promote the replica and run it until cancelled. Raise the error that ends the role."""
         context, record = self._context, self._store.record
         hosts = [peer.host for peer in peers()]
+        boot_comparison.publish_history(context, None)
         adopted = await self._try_adopt_running_primary(hosts)
         if not adopted:
             context.write_probe.reset()  # The results concern an earlier server.
@@ -84,6 +85,9 @@ class PrimaryRole:
             await context.rely_on_slots(enabled=False)
             if is_unproven := context.node in record.standbys:
                 await catch_up_and_claim(context, self._store, peers(), _FAST_REPLAY_SETTINGS)
+            if boot_comparison.needs_comparison(context, record):
+                await self._wait_for_replay(hosts)
+                await boot_comparison.catch_up_or_cede(context, self._store, peers(), _FAST_REPLAY_SETTINGS)
             await self._replay_all_wal(hosts)
             if is_unproven and not record.acknowledgements:
                 await report_possible_loss(context, record.primary)
@@ -92,6 +96,7 @@ class PrimaryRole:
                 await self._replay_all_wal(hosts)
             await context.config_sharing.install_before_promotion(record.primary)
             await self._promote()
+        boot_comparison.mark_verified(context)
         errors: list[Exception] = []  # The first is raised directly, not in an exception group.
         async with anyio.create_task_group() as tasks:
 
@@ -331,7 +336,23 @@ class PrimaryRole:
             )
 
     async def _replay_all_wal(self, hosts: Sequence[str]) -> None:
-        """Wait until every complete WAL record that was received is replayed.
+        """Wait for the end of the replay. Raise ``PermanentError`` if that lies before the recorded position."""
+        context, record = self._context, self._store.record
+        replayed = await self._wait_for_replay(hosts)
+        if replayed < record.floor:
+            raise PermanentError(
+                msg(
+                    "postgresql.wal_ends_early",
+                    "the WAL in {path} ends at {replayed}, but {acknowledged} was acknowledged; this machine "
+                    "may have been restored to an earlier state",
+                    path=context.cluster.data,
+                    replayed=control_data.format_lsn(replayed),
+                    acknowledged=control_data.format_lsn(record.floor),
+                )
+            )
+
+    async def _wait_for_replay(self, hosts: Sequence[str]) -> int:
+        """Wait until every complete WAL record that was received is replayed, and return the position.
 
         Terminate readers that delay the replay.
         """
@@ -355,17 +376,7 @@ class PrimaryRole:
                 terminated_at = anyio.current_time()
                 await context.server.session.query(_TERMINATE_READERS)
             await anyio.sleep(0.005)
-        if row["replayed"] < record.floor:
-            raise PermanentError(
-                msg(
-                    "postgresql.wal_ends_early",
-                    "the WAL in {path} ends at {replayed}, but {acknowledged} was acknowledged; this machine "
-                    "may have been restored to an earlier state",
-                    path=context.cluster.data,
-                    replayed=control_data.format_lsn(row["replayed"]),
-                    acknowledged=control_data.format_lsn(record.floor),
-                )
-            )
+        return int(row["replayed"])
 
     async def _promote(self) -> None:
         """Promote the server to a new timeline, then have the store record it as the only authoritative replica."""

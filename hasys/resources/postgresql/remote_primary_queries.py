@@ -69,6 +69,7 @@ select json_build_object(
   'settled', (select timeline_id from pg_control_checkpoint()),
   'names', current_setting('synchronous_standby_names'),
   'line', line,
+  'flushed', case when line is not null then (pg_current_wal_flush_lsn() - '0/0')::bigint else 0 end,
   'oldest', (select min(substr(name, 9)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$'),
   'segment', segment,
   'kept', (select coalesce(json_agg(('x' || substr(name, 1, 8))::bit(32)::int), '[]') from pg_ls_waldir()
@@ -124,6 +125,8 @@ class UpstreamState:
     """The names of the primary's valid replication slots."""
     is_full: bool = False
     """Whether the primary had no ordinary connection left for this query."""
+    flush_lsn: int = 0
+    """The position up to which the primary has flushed its WAL."""
 
 
 async def query_state(
@@ -265,6 +268,7 @@ def _parse_state(reply: Mapping[str, Any]) -> UpstreamState:
         files=frozenset(map(_decode_path, reply["files"])),
         slots=frozenset(reply["slots"]),
         is_full=bool(reply["full"]),
+        flush_lsn=int(reply["flushed"]),
     )
 
 

@@ -42,6 +42,10 @@ class ReplicaContext:
     """Return the latest spec that this node knows."""
     get_virtual_ips: Callable[[], Sequence[str]] = tuple
     """Return the virtual IPs at which clients expect this server while it is the primary."""
+    get_peer_report: Callable[[str], pb.CopyStatus | None] = lambda node: None
+    """Return what another node has reported about its replica, or None if no newer report can arrive."""
+    is_peer_ready: Callable[[str], bool] = lambda node: False
+    """Return whether the agent on another node is working."""
     status: ReplicaStatus = field(default_factory=ReplicaStatus)
     details: ReplicaDetails = field(default_factory=ReplicaDetails)
     staged_slots: StagedSlots = field(default_factory=StagedSlots)

@@ -77,6 +77,8 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) ->
             environment=remote_primary_queries.libpq_environment(context.password, context.cluster.version),
         )
     await context.cluster.threads.run(restore_local_files, context.cluster)
+    if await context.cluster.threads.run(_was_recovered_before_fork, context.cluster, primary):
+        return msg("postgresql.clone_reason_reverted", "the data is older than the point where the timelines fork")
     if not error:
         await context.cluster.threads.run(former_primary_wal_archiver.mark_inherited_wal_archived, context.cluster)
         if await context.cluster.threads.run(_lacks_segment_of_fork, context.cluster, primary):
@@ -85,6 +87,16 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) ->
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await context.cluster.threads.run(control_data.write_marker, context.cluster, fallback_marker)
     return error
+
+
+def _was_recovered_before_fork(cluster: PostgresCluster, primary: UpstreamState) -> bool:
+    """Return whether the crash recovery before the rewind has written a checkpoint into the shared history.
+
+    That happens to a former primary that was reverted to a snapshot. pg_rewind takes WAL that ends before the fork for
+    a part of the primary's, and so leaves a replica that can never replay the next record.
+    """
+    control = control_data.read_control(cluster)
+    return bool(control and control.is_clean_shutdown and control.checkpoint < primary.forks.get(control.timeline, 0))
 
 
 def _lacks_segment_of_fork(cluster: PostgresCluster, primary: UpstreamState) -> bool:

@@ -12,18 +12,22 @@ from typing import NoReturn
 import anyio
 
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import HasysError
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
+    boot_comparison,
     config_maintenance,
     control_data,
     data_directories,
+    divergence,
     divergence_quarantine,
     former_primary_wal_archiver,
     remote_primary_queries,
     rewind_and_clone,
     unlogged_table_preservation,
     unlogged_table_transfer,
+    wal_history,
 )
 from hasys.resources.postgresql.backup.standby import primary_report
 from hasys.resources.postgresql.config_maintenance import (
@@ -67,6 +71,8 @@ STOP_TIMEOUT_SECONDS = 60.0
 """The timeout for stopping the server."""
 PACKAGE_UPDATE_SECONDS = 30.0
 """The time that an update of the PostgreSQL package may take."""
+PUBLISH_SECONDS = 10.0
+"""The time without a stream after which a running server's files are read. A failover is usually over by then."""
 MISSING_WAL_SECONDS = 3.0
 """The time that recovery waits for one WAL segment before the primary is asked whether it still has it."""
 MIN_CONNECTION_WAIT_SECONDS, CLONE_BYTES_PER_SECOND = 10.0, 100e6
@@ -112,6 +118,15 @@ async def check_compatible(context: ReplicaContext, peer: Peer, primary: Upstrea
         )
 
 
+def _describe_unconfirmed_timeline(peer: Peer, primary: UpstreamState) -> str:
+    return msg(
+        "postgresql.waiting_for_timeline",
+        "waiting for the store to confirm timeline {timeline} of {node}",
+        timeline=primary.timeline,
+        node=peer.name,
+    )
+
+
 class StandbyRole:
     """The standby role of one replica, which runs until cancelled."""
 
@@ -149,6 +164,10 @@ class StandbyRole:
         """Whether a marker file may exist next to the data directory."""
         self._clone_at: float | None = None
         """The time at which a rewind stops waiting for a free connection."""
+        self._publish_at = anyio.current_time() + PUBLISH_SECONDS
+        """The time at which a running server reports its WAL. It is infinite while the last report holds."""
+        self._verified_from = math.inf
+        """The primary's position when the stream began. A standby that reaches it has made up for any revert."""
         self._rebuilt = False
         """Whether the replica was rewound or cloned and has not streamed yet.
 
@@ -163,6 +182,7 @@ class StandbyRole:
         while True:
             peer = self._get_primary()
             try:
+                await self._publish_history_if_due()
                 # Also diagnose a server that died at once.
                 if self._context.server.is_running() or self._context.server.is_starting:
                     await self._check_standby_health(peer)
@@ -197,6 +217,18 @@ class StandbyRole:
                 self._context.set_state(ReplicaState.STARTING, str(e))
             await anyio.sleep(POLL_SECONDS)
 
+    async def _publish_history_if_due(self) -> None:
+        """Report the WAL of a server that does not stream, in case a replica before its promotion cannot query it."""
+        context, history = self._context, wal_history.WalHistory()
+        if self._publish_at == math.inf or not self._store.record.system:
+            return
+        if context.server.is_running() and anyio.current_time() < self._publish_at:
+            return
+        with suppress(HasysError, OSError):  # The next step reports what is wrong with the data or its disk.
+            history = await context.cluster.threads.run(wal_history.read_from_files, context.cluster)
+        boot_comparison.publish_history(context, history)
+        self._publish_at = math.inf
+
     async def _stop_if_port_changed(self) -> None:
         """Stop a server whose port has changed since its start, because it can neither be reached nor reach others."""
         if await self._context.server.has_stale_endpoint():
@@ -226,6 +258,10 @@ class StandbyRole:
             await self._start_standby_server(peer)  # A plain standby may be needed before the primary is back.
             return
         await check_compatible(context, peer, primary)
+        if control is not None:
+            await context.cluster.threads.run(self._refuse_to_drop_acknowledged_commits, control, marker, peer, primary)
+        if can_modify_data(context.node, self._store.record, primary):
+            boot_comparison.mark_verified(context)  # The record will name this replica only after it has caught up.
         if control is not None and not await context.cluster.threads.run(
             self._shares_history_with_primary, control, marker, peer, primary
         ):
@@ -245,15 +281,7 @@ class StandbyRole:
                 msg("postgresql.waiting_for_checkpoint", "waiting for the first checkpoint on {node}", node=peer.name),
             )
         elif self._store.record.line != primary.timeline:  # An outdated record proves nothing about this data.
-            context.set_state(
-                ReplicaState.STARTING,
-                msg(
-                    "postgresql.waiting_for_timeline",
-                    "waiting for the store to confirm timeline {timeline} of {node}",
-                    timeline=primary.timeline,
-                    node=peer.name,
-                ),
-            )
+            context.set_state(ReplicaState.STARTING, _describe_unconfirmed_timeline(peer, primary))
         elif method is RejoinMethod.REWIND and primary.is_full and await self._should_wait_for_connection(peer):
             context.set_state(
                 ReplicaState.STARTING,
@@ -266,6 +294,46 @@ class StandbyRole:
             await anyio.sleep(RECHECK_SECONDS)
         elif await self._request_permission_to_modify(peer, primary):
             await self._rewind_or_clone(peer, primary, method, marker, self._clone_reason(control, marker.note))
+
+    def _refuse_to_drop_acknowledged_commits(
+        self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, primary: UpstreamState
+    ) -> None:
+        """Raise ``PermanentError`` if the only other replica has lost commits that it had sent to this standby.
+
+        A primary sends only WAL that is on its disk, so that disk must have returned to an earlier state while this
+        node was unreachable. Both replicas may now have acknowledged commits, and only a person can choose.
+        """
+        cluster, record = self._context.cluster, self._store.record
+        if (
+            len(self._context.settings.peer_hosts()) != 1
+            or marker.note is not ReplicaMarkerKind.NONE
+            or control.was_primary
+            or control.system_id != primary.system_id
+            or self._is_data_unmanaged(marker)
+            or not is_directory(cluster.data / "pg_wal")
+        ):
+            return
+        local = divergence.local_history(cluster, control, marker, primary) or []
+        spans = divergence.diverged_spans(local, divergence.history_spans(primary.forks, primary.timeline))
+        if not spans or spans[0].timeline <= record.given_up:
+            return
+        commits = divergence.count_commits(cluster, control, spans, primary.segment_size)
+        # The WAL that would show the commits may be gone, because this standby has written checkpoints since.
+        if not (commits or (commits is None and max(control.checkpoint, control.min_recovery_lsn) > spans[0].start)):
+            return
+        if record.line != primary.timeline:  # A newer record may say that an operator has given them up.
+            raise UpstreamUnavailable(_describe_unconfirmed_timeline(peer, primary))
+        raise PermanentError(
+            msg(
+                "postgresql.primary_lost_commits",
+                "this replica has acknowledged commits after WAL position {position} that {node} no longer has, so "
+                "{node} was probably reverted to a snapshot; after a rebuild, 'hasys data restore {group} "
+                "--quarantine ID' serves this replica's data instead",
+                position=control_data.format_lsn(spans[0].start),
+                node=peer.name,
+                group=self._context.quarantine_writer.group,
+            )
+        )
 
     async def _should_wait_for_connection(self, peer: Peer) -> bool:
         """Return True for about as long as a clone would take, which needs no ordinary connection."""
@@ -484,6 +552,7 @@ class StandbyRole:
             await self._stop_if_recovery_is_stuck(peer)
             self._streamed_at = anyio.current_time()  # Nothing can stream yet.
             return
+        floor = self._store.record.floor
         row = (await context.server.session.query(_STANDBY_STATUS_QUERY))[0]
         self._failed_queries = 0
         if not row["recovers"]:
@@ -524,6 +593,11 @@ class StandbyRole:
         if is_streaming:
             self._streamed_at, self._failed_starts, self._rebuilt = now, 0, False
             self._streamed_timeline = max(self._streamed_timeline, row["line"])
+            boot_comparison.publish_history(context, None)
+            self._publish_at = now + PUBLISH_SECONDS
+            if position >= self._verified_from:
+                boot_comparison.mark_verified(context)
+                self._verified_from = math.inf
             await self._clear_marker()
             await self._compare_extensions_and_collations(peer)
         metrics = {
@@ -547,7 +621,12 @@ class StandbyRole:
                 else msg("postgresql.primary_not_responding", "the primary is not responding")
             )
             context.set_state(ReplicaState.IN_SYNC if is_sync_standby else ReplicaState.FOLLOWING, message, **metrics)
-        if peer is not None and self._is_running_replaced_binary(now):
+        if peer is not None and is_sync_standby and is_streaming and max(position, row["replayed"]) < floor:
+            # It had confirmed that position, so it was reverted. It must not take over until it has caught up.
+            await remote_primary_queries.query_state(
+                context.cluster, peer, context.node, context.password, release=True
+            )
+        elif peer is not None and self._is_running_replaced_binary(now):
             primary = await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password)
             if await self._request_permission_to_modify(peer, primary):
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
@@ -571,6 +650,7 @@ class StandbyRole:
             )
         except UpstreamUnavailable:
             return timeline >= self._store.record.line  # The primary may have no free connection.
+        self._verified_from = primary.flush_lsn
         return is_ancestor(timeline, replayed, primary) and not is_wal_removed(position, primary)
 
     async def _compare_extensions_and_collations(self, peer: Peer | None) -> None:

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 from unittest.mock import AsyncMock
 
@@ -369,6 +370,7 @@ class FakeReplica:
         self.status = ReplicaStatus()
         self.details = ReplicaDetails()
         self.backups = BackupState(self.details)
+        self.context = SimpleNamespace()
         self.is_disk_hung = False
         self.checkpoint_time = 0.0
 

@@ -436,6 +436,8 @@ class ManagedReplica(ReplicaRecordClient):
         replica.is_cluster_upgraded = lambda: context.cache.level >= cluster_level.POSTGRESQL_COPIES
         replica.get_pooler_networks = self._find_pooler_networks
         replica.get_virtual_ips = lambda: find_database_addresses(context.cache.resources(group), name, context.node)
+        replica.context.get_peer_report = self._get_peer_report
+        replica.context.is_peer_ready = self._is_peer_ready
         replica.details.on_change = lambda: self._report_status(self.status)
         replica.backups.resource_uid = self.uid
         replica.backups.attach(context.node, self._get_reports, self._get_own_address)
@@ -444,6 +446,17 @@ class ManagedReplica(ReplicaRecordClient):
     def _get_reports(self) -> Mapping[str, pb.CopyStatus]:
         resource = self._context.cache.resources(self.ref.group).get(self.ref.name)
         return resource.status.copies if isinstance(resource, pb.PostgreSQL) else {}
+
+    def _get_peer_report(self, name: str) -> pb.CopyStatus | None:
+        cache, two_nodes = self._context.cache, self._context.two_nodes
+        peer, has_leader = self._get_peer(name), two_nodes is None or two_nodes.leader_uptime()
+        if peer is None or peer.is_lost or not has_leader or cache.level < cluster_level.REPLICA_COMPARISON:
+            return None
+        return self._get_reports().get(name, pb.CopyStatus())
+
+    def _is_peer_ready(self, name: str) -> bool:
+        state = self._context.cache.nodes.get(name, pb.Node()).status.state
+        return state in (NodeState.READY, NodeState.DRAINED) and self._get_peer_report(name) is not None
 
     def _get_own_address(self) -> str:
         return next(iter(self._context.cache.nodes.get(self._context.node, pb.Node()).spec.addresses), "")
@@ -547,6 +560,8 @@ class ManagedReplica(ReplicaRecordClient):
             status.history.CopyFrom(pb.DatabaseHistory(**asdict(self._history)))
         if self._replica is not None and self._context.cache.level >= cluster_level.POSTGRESQL_OPERATIONS:
             status.postgresql.CopyFrom(self._replica.details.merged())
+            if self._context.cache.level < cluster_level.REPLICA_COMPARISON:
+                status.postgresql.ClearField("wal")
             if self._context.cache.level < cluster_level.LARGE_DATA:
                 status.postgresql.ClearField("rebuild_bytes")
             if self._context.cache.level < cluster_level.POSTGRESQL_COPIES and status.postgresql.HasField("backup"):

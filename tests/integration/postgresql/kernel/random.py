@@ -353,7 +353,7 @@ def _break_catch_up() -> None:
     async def fetch_nothing(*arguments: object) -> bool:
         return True
 
-    failover_catch_up._fetch_wal = fetch_nothing  # type: ignore[assignment]
+    failover_catch_up.fetch_wal = fetch_nothing  # type: ignore[assignment]
 
 
 RULE_VIOLATIONS: dict[str, tuple[Callable[[], None], tuple[str, ...]]] = {

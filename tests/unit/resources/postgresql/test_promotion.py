@@ -57,6 +57,8 @@ async def test_commits_are_allowed_only_after_the_record_names_the_new_primary(
     context.server.wait_until_gone = context.write_probe.watch = lambda *_: anyio.sleep_forever()
     for name in ("wait_until_unreachable", "refresh_primary_config_forever", "maintain_primary_slots", "repair_access"):
         monkeypatch.setattr(promotion, name, lambda *_: anyio.sleep_forever())
+    monkeypatch.setattr(promotion.boot_comparison, "publish_history", Mock())
+    monkeypatch.setattr(promotion.boot_comparison, "mark_verified", Mock())
     for name in ("takeover", "unlogged_table_preservation"):
         monkeypatch.setattr(promotion, name, AsyncMock())
     monkeypatch.setattr(promotion, "install_unlogged_tables", AsyncMock(return_value=False))

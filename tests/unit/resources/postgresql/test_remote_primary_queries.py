@@ -31,6 +31,7 @@ QUERY_RESULT = {
     "files": [],
     "slots": [],
     "full": False,
+    "flushed": 0,
 }
 
 
