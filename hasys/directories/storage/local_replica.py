@@ -279,7 +279,9 @@ class OpenReplica:
             self.metadata_file.metadata = ReplicaMetadata(settings.identity)
         self.log = IntentLogFile(self._metadata_fd, writer, serials.log)
         undo.callback(self.log.close)
-        self.checkpoint_at_open = max((each.max_id for each in self.log.durable_checkpoints()), default=b"")
+        # Not the highest: the log can still have a checkpoint of a diverged primary with a higher generation.
+        checkpoints = self.log.durable_checkpoints()
+        self.checkpoint_at_open = checkpoints[-1].max_id if checkpoints else b""
         """The ``max_id`` of the newest checkpoint that was on the disk, which rises with every checkpoint."""
 
     def _own_path(self, name: str) -> str:

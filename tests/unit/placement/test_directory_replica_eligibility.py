@@ -19,7 +19,14 @@ from hasys.model.cluster_view import (
     Operation,
     OperationType,
 )
-from hasys.model.in_sync_set import SITE_GENERATION_STEP, SURVIVOR_GENERATION_STEP, CopySet, ReplicaMetadata
+from hasys.model.in_sync_set import (
+    SITE_GENERATION_STEP,
+    SURVIVOR_GENERATION_STEP,
+    CopySet,
+    Drop,
+    ReplicaMetadata,
+    apply_change_without_store,
+)
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import directory_replica_eligibility, what_if
@@ -401,3 +408,18 @@ def test_rebooted_replica_with_the_newest_checkpoint_is_permitted(
     }
     group = make_group(replace(IN_SYNC_SET, kept=is_kept), reports=reports)
     assert decide_for(group).groups["shop"].directories.permitted == permitted
+
+
+@pytest.mark.parametrize("has_takeovers", [False, True], ids=["safe", "gateway"])
+def test_primary_that_has_continued_alone_is_not_passed_over_for_a_later_checkpoint(has_takeovers: bool) -> None:
+    """The last checkpoint became durable only on the standby, which the primary then dropped without the store."""
+    record = replace(IN_SYNC_SET, kept=True)
+    alone = apply_change_without_store(record, Drop(("n2",)), "n1", record.epoch)
+    reports = {
+        "n1": DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=alone, since=record.generation), checkpoint="0a"),
+        "n2": DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=record), checkpoint="0b"),
+    }
+    for permitted in ("", "n1"):
+        view = replace(make_view(make_group(record, reports=reports)), two_node_takeover=has_takeovers)
+        record = decide(view, NOW).groups["shop"].directories
+        assert (list(record.members), record.permitted) == (["n1"], permitted)
