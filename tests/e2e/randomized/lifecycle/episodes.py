@@ -99,6 +99,8 @@ class Episode:
         members = active, availability.other_node(active), world.topology.tiebreaker, DR_NODE
         names = [members[faults.TARGETS.index(target)] for target in injection.targets]
         world.log(f"  {injection} ({', '.join(names)})")
+        if fault.prepare:
+            fault.prepare(world, names)
         since, pids = time.time(), self._service_pids()
         self._faults.enter_context(fault.inject(world, names))
         self._injected += (injection.name,)

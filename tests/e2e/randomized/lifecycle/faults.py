@@ -53,8 +53,8 @@ class Fault:
     """Whether the effect may appear only after a minute."""
     needs_failover: bool = False
     """Whether it stops the service on a single server too, but hasys must notice that and use the other node."""
-    destroys_data: bool = False
-    """Whether only the other server keeps the data, so that the fault is drawn only for an intact cluster."""
+    prepare: Callable[[World, Sequence[str]], None] | None = None
+    """What precedes the fault and is not compared with the control. It needs an intact cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +124,7 @@ def _can_follow(loss: Injection, second: Injection) -> bool:
     # If hasys cannot run on the last node, only 'recover --standalone' helps, which needs systemd.
     needs_systemd = gone == (STANDBY,) and second.targets == (ACTIVE,) and second.fault.damage is Damage.HASYS
     needs_systemd &= second.name != "failing-agent"  # The running services do not depend on it.
-    return second.targets != gone and not (second.fault.listed_case or second.fault.destroys_data or needs_systemd)
+    return second.targets != gone and not (second.fault.listed_case or second.fault.prepare or needs_systemd)
 
 
 def _machines(world: World, names: Sequence[str]) -> list[Machine]:
@@ -188,30 +188,39 @@ def _outdated_replica(world: World, names: Sequence[str]) -> Iterator[None]:
         yield
 
 
-def _revert(
-    world: World, names: Sequence[str], *, moves: bool = False, in_blackout: bool = False
-) -> AbstractContextManager[None]:
-    """Snapshot the disks of a node, let the clients write, and boot the node from the snapshot.
-
-    The other server has every acknowledged write, so none may leave the service. The twin only reboots.
-    """
-    machine, actives = world.cluster.machine(names[0]), {w.name: world.active(w.name) for w in world.workloads}
+def _volatile_machine(world: World, name: str) -> VolatileMachine:
+    machine = world.cluster.machine(name)
     assert isinstance(machine, VolatileMachine)
+    return machine
+
+
+def _take_snapshot(world: World, names: Sequence[str], *, moves: bool, seconds: float) -> None:
+    """Snapshot the disks of a node, move the groups there and back if ``moves``, and let the clients write."""
+    actives = {workload.name: world.active(workload.name) for workload in world.workloads}
     with processes.stunned(*_machines(world, names)):
-        machine.take_snapshot()
+        _volatile_machine(world, names[0]).take_snapshot()
     for group, active in actives.items():
-        # The snapshot's pause may have caused a failover. With a move there and back, the roles stay as named.
+        # The pause may have caused a failover, and the roles must stay as they are named.
         for node in (other_node(active), active) if moves else (active,):
             steps.restore(world, Random(0))
             if world.active(group) != node:
                 world.command(node, "switchover", group, "--to", node, "--timeout", "90s")
     steps.restore(world, Random(0))
-    time.sleep(_AFTER_SNAPSHOT_SECONDS + _CHECKPOINT_SECONDS * in_blackout)
-    others = [name for name in world.powered() if in_blackout and name != machine.name]
-    with away(world, [*others, machine.name]):
-        machine.revert()
+    time.sleep(seconds)
+
+
+def _revert(world: World, names: Sequence[str], *, in_blackout: bool) -> AbstractContextManager[None]:
+    """Boot a node from its snapshot. The other server has every acknowledged write. The twin only reboots."""
+    others = [name for name in world.powered() if in_blackout and name not in names]
+    with away(world, [*others, *names]):
+        _volatile_machine(world, names[0]).revert()
         time.sleep(BOOT_SECONDS)
     return nullcontext()
+
+
+def _revert_fault(*, moves: bool = False, in_blackout: bool = False) -> Fault:
+    prepare = partial(_take_snapshot, moves=moves, seconds=_AFTER_SNAPSHOT_SECONDS + _CHECKPOINT_SECONDS * in_blackout)
+    return Fault(partial(_revert, in_blackout=in_blackout), targets=(ACTIVE, STANDBY), prepare=prepare)
 
 
 def _stun(seconds: float, world: World, names: Sequence[str]) -> AbstractContextManager[None]:
@@ -262,9 +271,9 @@ FAULTS: dict[str, Fault] = {
     "blackout": Fault(lambda world, _: _reboot(world, world.cluster.members), targets=(ACTIVE,)),
     "lone-boot": Fault(_lone_boot, targets=(ACTIVE, STANDBY), listed_case=ListedCase.ONE_SERVER),
     "outdated-replica": Fault(_outdated_replica, targets=(STANDBY,), listed_case=ListedCase.OUTDATED),
-    "revert": Fault(_revert, targets=(ACTIVE, STANDBY), destroys_data=True),
-    "revert-in-blackout": Fault(partial(_revert, in_blackout=True), targets=(ACTIVE, STANDBY), destroys_data=True),
-    "revert-past-switchover": Fault(partial(_revert, moves=True), targets=(ACTIVE, STANDBY), destroys_data=True),
+    "revert": _revert_fault(),
+    "revert-in-blackout": _revert_fault(in_blackout=True),
+    "revert-past-switchover": _revert_fault(moves=True),
     "failing-disks": Fault(_each(disks.failing, SYSTEM, DATA, with_lab=True), Damage.SERVER),
     "failing-system-disk": Fault(_each(disks.failing, SYSTEM, with_lab=True), Damage.HASYS, _NODES),
     "failing-data-disk": Fault(_each(disks.failing, DATA, with_lab=True), Damage.SERVER, _NODES),
