@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from copy import deepcopy
 from dataclasses import replace
+from functools import partial
 from ipaddress import ip_interface
 from typing import Any
 from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from hasys.api.schema.node_steps.base import parse_command
 from hasys.features.protect.workflow.group_change.checks import fetch_changeable
 from hasys.features.protect.workflow.group_change.editor import GroupEditor
 from hasys.features.protect.workflow.group_change.transition import GroupChange
@@ -20,17 +22,19 @@ from hasys.features.protect.workflow.procedures.existing_group import ChangePlan
 from hasys.features.protect.workflow.procedures.handback import remove_group
 from hasys.features.protect.workflow.procedures.new_group import NewGroup, create_from_inspection, create_from_module
 from hasys.features.protect.workflow.procedures.removal import remove_parts
+from hasys.features.protect.workflow.procedures.rollback import apply_or_roll_back
 from hasys.features.protect.workflow.procedures.session import Session
 from hasys.features.protect.workflow.procedures.standbys import Standbys
 from hasys.features.protect.workflow.procedures.verification import DRILL, NONE, SWITCHOVER, ProofOptions, ProofPlan
 from hasys.features.protect.workflow.protect import load_manifest, plan_protect, take_over_on
 from hasys.features.protect.workflow.service_manifest import render_parts
-from hasys.model.errors import NotFound, Refused
+from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
 from hasys.model.preparation import Needs, StandbyPlan
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import DataDisk, Findings, Listener, Prerequisites, ServiceProfile, UnitProfile
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import is_condition_met
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings.layout import Layout, group_ref, layout_of
 from hasys.workflows.installation.modules import InstallPlan, plan_install
@@ -252,12 +256,31 @@ def test_service_that_does_not_listen_never_reaches_the_standby(
 
 
 def test_failed_rollback_names_the_command_that_completes_it(cluster: ProtectionCluster) -> None:
-    cluster.failing_steps = [("n2", "take-over"), ("n1", "hand-back")]
+    cluster.failing_steps = [("n2", "take-over"), *[("n1", "hand-back")] * 2]
     with pytest.raises(Refused, match=pattern("protect.rollback_failed", group=GROUP)):
         run(cluster, protect)
     assert cluster.settle() == State(remedies=("hasys unprotect db",))
     run(cluster, unprotect)
     assert cluster.settle() == UNPROTECTED
+
+
+def test_rollback_gives_its_reason_first(cluster: ProtectionCluster) -> None:
+    cluster.failing_steps = [("n2", "take-over")]
+    with pytest.raises(Refused):
+        protect(cluster.open_session(user := User()))
+    assert re.match("n2: the disk is full\n" + pattern("protect.rolling_back"), user.warnings[0])
+
+
+def test_rollback_does_not_start_a_service_that_its_module_gave_to_another_node(cluster: ProtectionCluster) -> None:
+    def give_to_standby() -> None:
+        first.is_active = first.is_enabled = False
+        second.is_active = second.is_enabled = True
+        raise Refused("the installation was undone")
+
+    first, second = (cluster.nodes.servers[name] for name in NODES)
+    with pytest.raises(Refused, match=pattern("protect.rolled_back", node="n2")):
+        apply_or_roll_back(cluster.open_session(User()), PROFILE, GROUP, give_to_standby, NODES)
+    assert cluster.settle() == State(in_systemd=("n2",))
 
 
 def protect_disk(session: Session) -> None:
@@ -285,6 +308,7 @@ def test_disk_returns_with_the_service_after_ctrl_c_at_any_step(setup: Any, proc
             user = User(interrupts_at=lambda changes, step=step: len(changes) == step)
             with suppress(Refused, KeyboardInterrupt):
                 procedure(cluster.open_session(user))
+            assert cluster.find_service() == ["n1"], step
             if setup:
                 with suppress(NotFound):
                     run(cluster, unprotect)
@@ -502,7 +526,7 @@ def test_ctrl_c_at_any_step_undoes_an_addition() -> None:
 
 def test_failed_undo_is_completed_later(cluster: ProtectionCluster) -> None:
     run(cluster, protect)
-    cluster.failing_steps, cluster.nodes.failing_units = [("n1", "hand-back")], {WORKER}
+    cluster.failing_steps, cluster.nodes.failing_units = [("n1", "hand-back")] * 2, {WORKER}
     with pytest.raises(Refused, match=pattern("group_change.undo_failed")):
         run(cluster, add_worker)
     assert has_message(resolve_interrupted(cluster.open_session(User(), dry_run=True), GROUP), "group_change.plan_undo")
@@ -520,24 +544,142 @@ def test_service_returns_to_systemd_on_the_node_with_the_current_data(cluster: P
 
 
 @pytest.mark.parametrize(
-    ("node", "step", "running"),
+    ("step", "expected"),
     [
-        ("n2", "load", ("n2",)),
-        ("n2", "save", ()),
-        ("n1", "save", ()),
-        ("n2", "hand-back", ()),
-        ("n1", "hand-back", ("n2",)),
+        ("load", protected_on("n2")),
+        ("save", replace(protected_on("n2"), remedies=("hasys unprotect db",))),
+        ("hand-back", State(remedies=("hasys unprotect db",))),
     ],
 )
 def test_failed_unprotect_continues_on_the_node_with_the_data(
-    cluster: ProtectionCluster, node: str, step: str, running: tuple[str, ...]
+    cluster: ProtectionCluster, step: str, expected: State
 ) -> None:
     run(cluster, protect, prove)
-    cluster.failing_steps = [(node, f"service {step}")]
+    cluster.failing_steps = [("n2", f"service {step}")] * (1 if step == "load" else 2)
     with pytest.raises(Refused, match=pattern("unprotect.unfinished")):
         run(cluster, unprotect)
-    state = cluster.settle()
-    assert (*state.in_systemd, *state.in_group) == running
-    assert running or state.remedies == ("hasys unprotect db",)
+    assert cluster.settle() == expected
     run(cluster, unprotect)
     assert cluster.settle() == State(in_systemd=("n2",))
+
+
+def test_standby_that_fails_is_a_warning_and_stays_in_the_status(cluster: ProtectionCluster) -> None:
+    run(cluster, protect)
+    cluster.failing_steps = [("n2", "service hand-back")]
+    unprotect(cluster.open_session(user := User()))
+    assert has_message(user.warnings[-1], "unprotect.standby_unfinished", names="n2")
+    assert cluster.settle() == replace(UNPROTECTED, remedies=("hasys unprotect db",))
+    run(cluster, unprotect)
+    assert cluster.settle() == UNPROTECTED
+
+
+# ------------------------------------------------------------ each step fails in turn
+def fail_starts(cluster: ProtectionCluster) -> None:
+    cluster.nodes.starts_fail = True
+
+
+def fail_standby(cluster: ProtectionCluster) -> None:
+    cluster.failing_steps = [("n2", "take-over")]
+
+
+def fail_worker(cluster: ProtectionCluster) -> None:
+    run(cluster, protect)
+    cluster.nodes.failing_units = {WORKER}
+
+
+ATTEMPTS: dict[str, tuple[Callable[[ProtectionCluster], None], Callable[[Session], None]]] = {
+    "protect": (lambda cluster: None, protect),
+    "module": (lambda cluster: None, protect_with_module),
+    "disk": (lambda cluster: None, protect_disk),
+    "rollback of a failed group": (fail_starts, protect),
+    "rollback of a running group": (fail_standby, protect),
+    "rollback of a module": (fail_starts, protect_with_module),
+    "rollback of a disk": (fail_starts, protect_disk),
+    "unprotect": (lambda cluster: run(cluster, protect, prove), unprotect),
+    "unprotect a disk": (lambda cluster: run(cluster, protect_disk), unprotect),
+    "addition": (lambda cluster: run(cluster, protect), add_worker),
+    "rollback of an addition": (fail_worker, add_worker),
+    "removal": (lambda cluster: run(cluster, protect, add_worker), remove_worker),
+}
+Step = tuple[int, str]
+"""The number of changes before a request, and its description."""
+
+
+def describe_command(node: str, command: Sequence[str]) -> str:
+    call = parse_command(command)
+    return f"{node}: {' '.join(command[:4] if call else command)}"
+
+
+def describe_request(request: Any) -> str:
+    if isinstance(request, api.CreateOperationRequest) and request.spec.command:
+        return describe_command(request.spec.node, request.spec.command)
+    return f"{type(request).__name__} {getattr(request, 'kind', '')}"
+
+
+def attempt(name: str, *, lost: Step | None = None, is_answered: bool = False, broken: str = "") -> dict[Step, bool]:
+    """Run a procedure with a fault, and check the service. Return its steps, and whether each changes something.
+
+    The request ``lost``, or only its response if it ``is_answered``, is lost once. The command ``broken`` always fails.
+    """
+
+    def before(request: Any) -> None:
+        step = (len(user.changes), describe_request(request))
+        if step not in steps:
+            steps[step], first[id(request)] = False, (step, request)
+            if step == lost and not is_answered:
+                raise Unavailable("there is no leader")
+
+    def after(request: Any) -> None:
+        if step := first.pop(id(request), [None])[0]:
+            steps[step] = bool(user.changes) and user.changes[-1] is request
+            if step == lost:
+                raise Unknown("the response was lost")
+
+    (prepare, procedure), user = ATTEMPTS[name], User()
+    steps: dict[Step, bool] = {}
+    first: dict[int, Any] = {}
+    with protection_cluster() as cluster:
+        prepare(cluster)
+        holder, error = cluster.find_service(), ""
+        cluster.watch_requests(before, after)
+        cluster.is_broken = lambda node, command: describe_command(node, command) == broken
+        try:
+            procedure(cluster.open_session(user))
+        except HasysError as raised:
+            error = str(raised)
+        story = "\n".join((f"fault: {lost or broken}, {is_answered=}", *user.lines, *user.warnings, error))
+        cluster.watch_requests(lambda request: None, lambda request: None)
+        cluster.is_broken = lambda node, command: False
+        # Nothing can replace the start itself. test_handback.py makes its parts fail.
+        is_start = broken.startswith(holder[0]) and (broken.endswith("hand-back") or "systemctl start" in broken)
+        if is_start and (remedies := cluster.settle().remedies):
+            assert remedies[0] in error, story
+            run(cluster, unprotect if "unprotect" in remedies[0] else partial(resolve_interrupted, group=GROUP))
+        assert cluster.find_service() == holder, story
+        assert [place.split()[-1] for place in cluster.find_worker()] == ["n1"], story
+        assert "disk" not in name or cluster.disk_users == {*holder} - {*cluster.settle().in_group}, story
+    assert lost is None or lost in steps, story
+    return steps
+
+
+def list_faults() -> Iterator[Any]:
+    """Yield each procedure with each kind of fault. Those that mostly repeat the steps of another case are deep."""
+    for name in ATTEMPTS:
+        for fault in ("broken command", "lost change", "lost response", "lost query"):
+            is_fast = fault == "lost change" and name in ("protect", "rollback of a failed group", "unprotect")
+            is_fast |= fault == "broken command" and not name.endswith(("running group", " disk"))
+            yield pytest.param(name, fault, marks=[] if is_fast else [pytest.mark.deep])
+
+
+@pytest.mark.parametrize(("name", "fault"), list(list_faults()))
+def test_service_runs_once_and_with_its_data_whichever_step_fails(name: str, fault: str) -> None:
+    """The steps are those of a run without a fault, so a new step is covered by itself."""
+    steps = attempt(name)
+    commands = sorted({text for _, text in steps if text.startswith(NODES)})
+    assert min(sum(steps.values()), len(commands)) > 3
+    if fault == "broken command":
+        for command in commands:
+            attempt(name, broken=command)
+    else:
+        for step in (step for step, is_change in steps.items() if is_change != (fault == "lost query")):
+            attempt(name, lost=step, is_answered=fault == "lost response")

@@ -91,6 +91,8 @@ class ProtectionCluster:
         self.machine, self.nodes, self.sleep = cluster.machine, cluster.nodes, cluster.sleep
         self.failing_steps: list[tuple[str, str]] = []
         """A node and a part of a command line. Each entry makes one step fail."""
+        self.is_broken: Callable[[str, Sequence[str]], bool] = lambda node, command: False
+        """Returns whether a command fails on a node, however often it is repeated."""
         self.broken_nodes: set[str] = set()
         """The nodes on which the service starts, but fails the check of the proof."""
         self.disk_users = {"n1"}
@@ -114,6 +116,15 @@ class ProtectionCluster:
         return Session(
             run, user.lines.append, user.warnings.append, user.confirm, user.ask, TIMEOUT_SECONDS, dry_run, yes
         )
+
+    def watch_requests(self, before: Callable[[Any], None], after: Callable[[Any], None]) -> None:
+        """Pass each request of a session to these functions, which can lose it or its response by raising an error."""
+        self._cluster.before_request, self._cluster.after_request = before, after
+
+    def find_service(self) -> list[str]:
+        """Let every step that was left running end, and return the node of each running instance of the service."""
+        self.sleep(5)
+        return [*(name for name, server in self.nodes.servers.items() if server.is_active), *self._find_in_group(UNIT)]
 
     def settle(self) -> State:
         """Let every step that was left running end, and return the state."""
@@ -151,6 +162,8 @@ class ProtectionCluster:
         line, call = shlex.join(command), parse_command(command)
         if fault := next((item for item in self.failing_steps if item[0] == node and item[1] in line), None):
             self.failing_steps.remove(fault)
+            return exited(1, "hasys: the disk is full")
+        if self.is_broken(node, command):
             return exited(1, "hasys: the disk is full")
         if call is not None and call.step in _PREPARATION_REPLIES:
             return exited(output=call.step.reply.write(_PREPARATION_REPLIES[call.step]))

@@ -10,6 +10,7 @@ from dataclasses import asdict
 from unittest.mock import patch
 
 from hasys.features.protect.steps.services import disk_handover, disk_search
+from hasys.features.protect.steps.services.handback_outcome import Outcome
 from hasys.model.service_protection import DataDisk, Handback
 from hasys.util import dataclass_json
 
@@ -24,5 +25,5 @@ def step(verb: str, value: str) -> None:
         if verb == "take":
             disk_handover.take_over(disk)
         elif verb == "return":
-            disk_handover.hand_back(Handback("store", "", (), (), disks=(disk,)))
+            disk_handover.hand_back(Handback("store", "", (), (), disks=(disk,)), Outcome(""))
     print(json.dumps(asdict(disk_search.view_disk(disk))))

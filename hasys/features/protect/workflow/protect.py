@@ -9,8 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, metadata, ref_of
@@ -22,17 +21,19 @@ from hasys.api.schema.reasons import redundancy_reason
 from hasys.api.schema.replica_progress import describe_replica_progress
 from hasys.features.protect.workflow import service_manifest
 from hasys.features.protect.workflow.disks import check_links, check_standbys, check_unused
+from hasys.features.protect.workflow.handback import carry_out
 from hasys.features.protect.workflow.jobs import add_jobs, has_job_differences, hold_jobs, wait_for_runs
 from hasys.features.protect.workflow.unprotect import (
+    UnprotectPlan,
     format_remedy,
     list_disks,
     list_guests,
     list_links,
+    plan_unprotect,
     read_boot_units,
-    unprotect_group,
 )
 from hasys.model.coded_messages import msg
-from hasys.model.errors import NotFound, Refused
+from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.scheduled_jobs import JobPlan
@@ -49,16 +50,18 @@ from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import manager_protection
 from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
+from hasys.workflows.installation.rollback import Undo, find_group
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.new_services.directory import allows_split_brain
 from hasys.workflows.node_calls import (
     call_step,
     reachable_servers,
+    run_on_node,
 )
 from hasys.workflows.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.tracking import track_command, wait_for_abandoned_steps
+from hasys.workflows.tracking import find_interrupted, track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_running
 
 if TYPE_CHECKING:
@@ -269,13 +272,29 @@ async def take_over_units(cluster: Client, node: str, profile: ServiceProfile) -
         await call_step(cluster, node, service_steps.take_disk(disk))
 
 
-async def roll_back(cluster: Client, profile: ServiceProfile, group: str, timeout: float) -> str:
-    """Undo a failed or interrupted attempt to protect a service, and return the node on which the service now runs."""
-    await wait_for_abandoned_steps(cluster, (*profile.units, *(disk.device for disk in profile.disks)), timeout)
-    with suppress(NotFound):
-        return (await unprotect_group(cluster, group, timeout, enable=profile.is_enabled)).holder
-    await call_step(cluster, profile.prerequisites.source, service_steps.hand_back(_initial_state(profile, group)))
-    return profile.prerequisites.source
+async def roll_back(
+    cluster: Client, profile: ServiceProfile, group: str, timeout: float, on_warning: ProgressCallback,
+    undone_on: Sequence[str] = (),
+) -> str:  # fmt: skip
+    """Undo a failed or interrupted attempt to protect a service, and return the node on which the service now runs.
+
+    ``undone_on`` are the nodes of a module, whose installation may already have given the service to one of them.
+    """
+
+    async def make_plan() -> UnprotectPlan:
+        await wait_for_abandoned_steps(cluster, (*profile.units, *(disk.device for disk in profile.disks)), timeout)
+        if await find_group(cluster, group) is not None or Undo.load(await find_interrupted(cluster, group)):
+            return await plan_unprotect(cluster, group)
+        for node in undone_on:  # If the group has moved, the first node no longer has the current data.
+            if not (await run_on_node(cluster, node, ["systemctl", "is-active", "-q", "--", profile.unit])).exit_code:
+                return UnprotectPlan(replace(initial, holder=node, nodes=(node,)))
+        return UnprotectPlan(initial)
+
+    initial, enable = _initial_state(profile, group), profile.is_enabled
+    handback = await carry_out(
+        cluster, make_plan, timeout, ignore_progress, on_warning, enable=enable, is_rollback=True
+    )
+    return handback.holder
 
 
 def _initial_state(profile: ServiceProfile, group: str) -> Handback:

@@ -1,15 +1,10 @@
-"""Delete a group and return its services to systemd, on the node that has the current data.
-
-The group is stopped first, so that the node with the current data can no longer change. The nodes then save what
-remains to be done, because the deletion removes that information from the store. A second run continues from there.
-"""
+"""Plan the removal of a group's protection: find the node that has the current data, and what returns to it."""
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.group_placement import named_groups
@@ -18,10 +13,8 @@ from hasys.api.schema.kinds.scheduled_jobs import list_sources
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.unfinished_commands import is_obsolete
 from hasys.conversion.placement_input import group_of
-from hasys.features.protect.workflow.disks import check_unused
-from hasys.features.protect.workflow.jobs import GATING_STEPS, wait_for_gated_runs
 from hasys.model import cluster_level, guests
-from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import partly_restored_message
 from hasys.model.errors import NotFound, Refused
 from hasys.model.scheduled_jobs import is_timer
@@ -29,20 +22,19 @@ from hasys.model.service_protection import BOOT_UNITS_LABEL, FSTAB_LABEL, LINKS_
 from hasys.placement.replicated_data import data_of, records_of
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import rollback
-from hasys.workflows.installation.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.node_calls import (
+    CallError,
     call_step,
     reachable_servers,
 )
-from hasys.workflows.operations import run_operation_or_raise
-from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command, wait_for_abandoned_steps
-from hasys.workflows.wait import wait_until_gone
+from hasys.workflows.tracking import (
+    find_interrupted,
+)
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-_COMMAND = "hasys unprotect"
+COMMAND = "hasys unprotect"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,10 +58,11 @@ async def plan_unprotect(cluster: Client, name: str) -> UnprotectPlan:
         group = await rollback.find_group(cluster, name)
         if group is None or not (undo.has_managed_data or is_obsolete(record, group)):
             return UnprotectPlan(undo.handback, undo=undo)
-    return await _plan_handback(cluster, name)
+    return await plan_handback(cluster, name)
 
 
-async def _plan_handback(cluster: Client, name: str) -> UnprotectPlan:
+async def plan_handback(cluster: Client, name: str) -> UnprotectPlan:
+    """Return the plan for a stored group, or for the rest of the handback of a deleted one."""
     groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
     if name not in groups:
         plan = UnprotectPlan(await _load_handback(cluster, name))
@@ -94,77 +87,9 @@ async def _plan_handback(cluster: Client, name: str) -> UnprotectPlan:
     return plan
 
 
-async def unprotect_group(
-    cluster: Client,
-    name: str,
-    timeout: float,
-    on_progress: ProgressCallback = ignore_progress,
-    on_warning: ProgressCallback = ignore_progress,
-    *,
-    enable: bool = True,
-) -> Handback:
-    """Remove the protection of a group, or finish an earlier attempt. Return the handback that was carried out.
-
-    Without ``enable``, the services are started but do not start at boot.
-    """
-    plan = await plan_unprotect(cluster, name)
-    if plan.undo is not None:
-        return await _undo_installation(cluster, plan.undo, on_progress)
-    handback = plan.handback
-    if handback.disks:  # Later, a refusal would leave the service stopped.
-        await check_unused(cluster, (await _reachable_nodes_of(cluster, handback))[1:], handback.disks)
-    await wait_for_gated_runs(cluster, [name], on_progress)
-    async with _track(cluster, name):
-        devices = (disk.device for disk in handback.disks)
-        await wait_for_abandoned_steps(cluster, (*handback.units, *devices, *GATING_STEPS), timeout)
-        if group := await rollback.find_group(cluster, name):
-            # A node that cannot run the steps must be found while the service still runs.
-            saved = await call_step(cluster, handback.holder, service_steps.load(name))
-            if not group.status.assignment.stopped and not group.metadata.HasField("deleting"):
-                on_progress(msg("unprotect.stopping", "stopping group {group}", group=name))
-                await _stop_group(cluster, name, timeout)
-            handback = replace((await _plan_handback(cluster, name)).handback, enable=enable)
-            if saved and saved.disks and group.metadata.HasField("deleting"):  # Its disks may be gone already.
-                handback = saved
-            for node in await _reachable_nodes_of(cluster, handback):
-                await call_step(cluster, node, service_steps.save(handback))
-            with suppress(NotFound):
-                await cluster.delete(Ref("Group", "", name))
-            await wait_until_gone(cluster, [Ref("Group", "", name)], timeout)
-            on_progress(msg("unprotect.deleted", "deleted group {group}", group=name))
-        reachable = await _reachable_nodes_of(cluster, handback)
-        await check_unused(cluster, reachable[1:], handback.disks)
-        for node in reachable:
-            findings = await call_step(cluster, node, service_steps.hand_back(handback))
-            for warning in findings.warnings:
-                on_warning(warning)
-        await remove_replica_metadata(cluster, handback, on_warning)
-    for node in reversed(reachable):
-        await call_step(cluster, node, service_steps.forget(name))
-    for node in handback.nodes:
-        if node not in reachable:
-            on_warning(_describe_unreachable_standby(node, handback))
-    return handback
-
-
 def format_remedy(group: str) -> str:
     """Return the stored remedy of every command that can be interrupted while it hands a service over or back."""
-    return f"{_COMMAND} {group}"
-
-
-def _track(cluster: Client, name: str, undo: str = "") -> AbstractAsyncContextManager[TrackedCommand]:
-    return track_command(
-        cluster, name, _COMMAND, format_remedy(name), expiry=pb.UnfinishedCommand.GroupRunning, undo=undo
-    )
-
-
-async def _undo_installation(cluster: Client, undo: rollback.Undo, on_progress: ProgressCallback) -> Handback:
-    async with _track(cluster, undo.handback.group, undo.dump()) as tracked:
-        handback, result = await rollback.give_back(cluster, undo, tracked)
-        if not tracked.is_finished:
-            raise Refused(result)
-    on_progress(result)
-    return replace(handback, units=())  # The undo commands start only what ran before.
+    return f"{COMMAND} {group}"
 
 
 def find_holder(group: pb.Group, resources: Sequence[pb.Object]) -> str:
@@ -320,11 +245,6 @@ async def _check_no_dependents(cluster: Client, name: str, groups: Sequence[pb.G
         )
 
 
-async def _stop_group(cluster: Client, name: str, timeout: float) -> None:
-    spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="hasys unprotect")
-    await run_operation_or_raise(cluster, spec, timeout)
-
-
 async def _load_handback(cluster: Client, name: str) -> Handback:
     """Return the unfinished handback of a deleted group. Raises :class:`NotFound` if no reachable node has one.
 
@@ -333,32 +253,19 @@ async def _load_handback(cluster: Client, name: str) -> Handback:
     reachable = await reachable_servers(cluster)
     claimed = {obj.systemd_unit.spec.unit for obj in (await cluster.list("SystemdUnit")).objects}
     claimed |= {obj.shared_disk.spec.device for obj in (await cluster.list("SharedDisk")).objects}
+    failure: CallError | None = None
     for node in reachable:
-        handback = await call_step(cluster, node, service_steps.load(name))
+        try:
+            handback = await call_step(cluster, node, service_steps.load(name))
+        except CallError as error:  # It need not be the holder.
+            failure = error
+            continue
         if (
             handback
             and (handback.holder == node or handback.holder not in reachable)
             and claimed.isdisjoint((*handback.units, *(disk.device for disk in handback.disks)))
         ):
             return handback
-    raise NotFound(msg("unprotect.group_not_found", "there is no group {group}; 'hasys status' lists them", group=name))
-
-
-async def _reachable_nodes_of(cluster: Client, handback: Handback) -> list[str]:
-    """Return the holder, followed by the other nodes of the group that are reachable."""
-    others = (node for node in await reachable_servers(cluster) if node in handback.nodes and node != handback.holder)
-    return [handback.holder, *others]
-
-
-def _describe_unreachable_standby(node: str, handback: Handback) -> str:
-    notes = [msg("unprotect.standby_unreachable", "{node} is not reachable, and releases its replica later", node=node)]
-    notes += (
-        msg(
-            "unprotect.disable_database_later",
-            "then write 'manual' into /etc/postgresql/{name}/start.conf there",
-            name=name,
-        )
-        for name in handback.databases
-        if not name.startswith("/")
+    raise failure or NotFound(
+        msg("unprotect.group_not_found", "there is no group {group}; 'hasys status' lists them", group=name)
     )
-    return join_texts("; ", notes)

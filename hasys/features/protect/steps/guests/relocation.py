@@ -19,6 +19,8 @@ from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.features.protect.steps.guests import libvirt
 from hasys.features.protect.steps.guests.obstacles import list_files
 from hasys.features.protect.steps.services.handback import wait_for_release
+from hasys.features.protect.steps.services.handback_outcome import Outcome
+from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.guests import MODULE, FileMove, GuestMove
@@ -106,27 +108,35 @@ def _list_unused(request: GuestMove) -> list[FileMove]:
     return [move for move in request.files if move.target not in used]
 
 
-def hand_back(name: str, folder: str, *, enable: bool) -> list[str]:
-    """Let libvirt run a guest whose group was deleted, and return warnings. Its files stay in their directory."""
-    warnings = _define_from_file(name, folder) if _definition_file(name, folder).exists() else []
+def hand_back(name: str, folder: str, outcome: Outcome, *, enable: bool) -> None:
+    """Let libvirt run a guest whose group was deleted. Its files stay in their directory."""
+    if (file := _definition_file(name, folder)).exists():  # The definition that libvirt has may lack a disk.
+        outcome.warnings += _define_from_file(name, folder)
+        with outcome.cleaning(name):
+            file.unlink()  # It would undo later edits at the next protection.
+    with outcome.required():
+        if name not in libvirt.list_guests():
+            libvirt.virsh("start", "--force-boot", "--domain", name)
     if enable:
-        libvirt.virsh("autostart", "--domain", name)
-    if not libvirt.is_active(name):
-        libvirt.virsh("start", "--force-boot", "--domain", name)
-    return warnings
+        with outcome.warning(partial(_describe_no_autostart, name, outcome.node)):
+            libvirt.virsh("autostart", "--domain", name)
+
+
+def _describe_no_autostart(name: str, node: str, error: str) -> str:
+    return msg(
+        "guest.autostart_failed",
+        "{guest} will not start when {node} boots ({error}); correct that, and run 'virsh autostart {guest}'",
+        guest=shell_word(name), node=node, error=error,
+    )  # fmt: skip
 
 
 def _define_from_file(name: str, folder: str) -> list[str]:
-    """Hand the definition over to libvirt, with any edit that was made while the guest was stopped.
-
-    The file is removed, because it would undo later edits at the next protection.
-    """
+    """Hand the definition over to libvirt, with any edit that was made while the guest was stopped."""
     scripts, file = builtin_modules()[MODULE].files, _definition_file(name, folder)
     text = "".join(scripts[f"scripts/{part}.sh"] for part in ("common", "host-state", "edits"))
     command = ("sh", "-c", f'{text}save_edits; rm -f "$last_defined"', "edits", name, folder)
     warnings = commands.run(command, timeout=libvirt.TIMEOUT_SECONDS).stdout.splitlines()
     libvirt.virsh("define", str(file))
-    file.unlink()
     return warnings
 
 

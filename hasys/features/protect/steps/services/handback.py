@@ -18,9 +18,10 @@ from hasys.features.protect.steps.services.boot_units import (
     restore_generated_start,
 )
 from hasys.features.protect.steps.services.generated import handover
+from hasys.features.protect.steps.services.handback_outcome import Outcome
 from hasys.features.protect.steps.services.unit_jobs import run_job
 from hasys.model.advised_commands import shell_word
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback
@@ -44,76 +45,118 @@ _MODULE_SETTINGS = "conf.d/hasys-clients.conf"
 
 
 def hand_back(request: Handback, node: str) -> Findings:
-    """Remove what hasys added to the services. Start them if ``node``, which is this machine, has the current data."""
-    is_holder = node == request.holder
+    """Remove what hasys added to the services. Start them if ``node``, which is this machine, has the current data.
+
+    Only missing data keeps a service from being started. Raises :class:`Refused` after all other steps if a service
+    does not run on the holder, or could start on another node.
+    """
+    outcome, is_holder = Outcome(node), node == request.holder
     if MANAGER_UNIT in request.units:
-        BEGIN_MANAGER_HANDBACK.require()(node)
-    for directory in request.directories:
+        with outcome.required():
+            BEGIN_MANAGER_HANDBACK.require()(node)
+    for directory in request.directories:  # Any of the services may need it.
         wait_for_release(directory, node, partial(is_write_protected, directory))
-    for cluster in request.databases:
-        wait_for_release(cluster, node, partial(is_database_managed, cluster))
-    database_units = {name: _units_of_cluster(name) for name in request.databases}
-    names = [*request.units, *(unit for own_units in database_units.values() for unit in own_units)]
-    for name, own_units in database_units.items():
-        if own_units and name.startswith("/") and not is_holder:  # A former standby must not start at boot.
-            systemctl("disable", "--", *own_units)
-    units = [status for status in map(show_unit, names) if is_holder or status["LoadState"] == "loaded"]
-    generated = set(filter(handover.is_generated, request.units))
+    databases = [unit for name in request.databases for unit in _release_database(name, request, outcome)]
+    names = [*request.units, *databases]
+    for name in names:
+        with outcome.cleaning(name):
+            takeover.remove_self_alias(name)
+    units = [status for name in names if (status := _unblock(name, outcome, is_holder=is_holder))]
+    _reload(outcome)
+    generated, started = set[str](), list[UnitStatus]()
     for status in units:
-        if status["Id"] not in generated:
-            _restore_boot_settings(status["Id"], request, is_holder=is_holder)
-        remove_drop_in(systemd.RUNTIME_DIR / f"{status['Id']}.d")
-    for name in names if is_holder else ():  # If a package manager is running, the stop has blocked the unit.
-        start_blocker.allow(systemd.RUNTIME_DIR, name)
-    systemctl("daemon-reload")
-    failures, notes = [], []
-    for status in units:
-        try:
-            if status["Id"] in generated:
-                notes += handover.hand_back(status["Id"], is_holder=is_holder)
+        with outcome.required():
+            if status["Id"] in request.units and handover.is_generated(status["Id"]):
+                generated.add(status["Id"])
+                handover.hand_back(status["Id"], outcome, is_holder=is_holder)
             elif is_holder:
                 _start(status["Id"])
-        except Refused as error:  # The other units may be able to serve without this one.
-            failures.append(str(error))
-    if failures:
-        raise Refused(join_texts("\n", failures))
-    for unit in set(request.units) - generated if is_holder else ():
-        for name in _list_boot_units(unit, request):
-            if name != unit and not name.endswith(".socket") and not show_unit(name).is_active:
-                systemctl("start", "--", name)  # An inactive wrapper passes no reload on.
-    for status in units:
-        _remove_takeover_files(status)  # Last, because a second run needs the record of the socket units.
-    systemctl("daemon-reload")
+            started.append(status)
+    restored = [
+        status
+        for status in units
+        if status["Id"] in generated or _restore_boot_settings(status["Id"], request, outcome, is_holder=is_holder)
+    ]
+    # A unit that could not be enabled still needs its aliases and sockets, and a second run needs their record.
+    for status in (status for status in started if status in restored):
+        with outcome.cleaning(status["Id"]):
+            _remove_takeover_files(status)
+    _reload(outcome)
+    for unit in (status["Id"] for status in started if is_holder and status["Id"] not in generated):
+        with outcome.cleaning(unit):
+            _start_wrappers(unit, request)
     if MANAGER_UNIT in request.units and not is_holder:
-        REMOVE_MANAGER_UNIT.require()()
-    return Findings(
-        warnings=tuple(notes)
-        + tuple(
-            msg(
-                "unprotect.start_database_yourself",
-                "hasys does not know the unit of the database in {path}; start it with its unit, or with "
-                "'pg_ctl start -D {path}'",
-                path=shell_word(name),
+        with outcome.cleaning(MANAGER_UNIT):
+            REMOVE_MANAGER_UNIT.require()()
+    return outcome.conclude()
+
+
+def _release_database(name: str, request: Handback, outcome: Outcome) -> list[str]:
+    """Return the units of a PostgreSQL cluster once the agent has released it, and otherwise none."""
+    with outcome.required():
+        wait_for_release(name, outcome.node, partial(is_database_managed, name))
+        units, is_holder = _units_of_cluster(name), outcome.node == request.holder
+        if units and name.startswith("/") and not is_holder:  # A former standby must not start at boot.
+            systemctl("disable", "--", *units)
+        if is_holder and not units:
+            outcome.warnings.append(
+                msg(
+                    "unprotect.start_database_yourself",
+                    "hasys does not know the unit of the database in {path}; start it with its unit, or with "
+                    "'pg_ctl start -D {path}'",
+                    path=shell_word(name),
+                )
             )
-            for name, own_units in database_units.items()
-            if is_holder and not own_units
-        )
-    )
+        return units
+    return []
 
 
-def _restore_boot_settings(unit: str, request: Handback, *, is_holder: bool) -> None:
-    """Undo the changes with which hasys and its modules keep a unit from starting at boot, if this is the holder."""
+def _unblock(name: str, outcome: Outcome, *, is_holder: bool) -> UnitStatus | None:
+    """Remove what affects the next start of a unit. Return its status, or None if this Standby lacks it."""
+    status = UnitStatus({"Id": name})
+    with outcome.cleaning(name):
+        status = shown if (shown := show_unit(name))["Id"] else status
+    if not is_holder and status["LoadState"] not in ("", "loaded"):
+        return None
+    with outcome.cleaning(name):
+        remove_drop_in(systemd.RUNTIME_DIR / f"{status['Id']}.d")
+    if directory := find_postgresql_config(status["Id"]):
+        with outcome.cleaning(name):
+            (directory / _MODULE_SETTINGS).unlink(missing_ok=True)
+    if is_holder:  # If a package manager is running, the stop has blocked the unit.
+        start_blocker.allow(systemd.RUNTIME_DIR, name)
+    return status
+
+
+def _reload(outcome: Outcome) -> None:
+    with outcome.cleaning("systemd"):
+        systemctl("daemon-reload")
+
+
+def _restore_boot_settings(unit: str, request: Handback, outcome: Outcome, *, is_holder: bool) -> bool:
+    """Make a unit start at boot as it did before on the holder, and on no other node. Return whether that worked."""
     recorded = request.boot_units.get(unit)
     enable = is_holder and (request.enable if recorded is None else unit in recorded)
-    if directory := find_postgresql_config(unit):
-        (directory / _MODULE_SETTINGS).unlink(missing_ok=True)
-    wrapper = restore_generated_start(unit, enable=enable)
-    if recorded is not None:
-        names = [name for name in _list_boot_units(unit, request) if is_holder and not (wrapper and name == unit)]
-    else:
-        names = [] if not enable else [wrapper] if wrapper else [unit, *takeover.read_socket_units(unit)]
-    if names:
-        systemctl("enable", "--no-reload", "--", *names)
+    names, pending = list[str](), {unit}
+    with outcome.enabling(unit) if is_holder else outcome.required():
+        wrapper = restore_generated_start(unit, enable=enable)
+        if recorded is not None:
+            names = [name for name in _list_boot_units(unit, request) if is_holder and not (wrapper and name == unit)]
+        elif enable:
+            names = [wrapper] if wrapper else [unit, *takeover.read_socket_units(unit)]
+        pending = set(names)
+    for name in names:
+        with outcome.enabling(name):
+            systemctl("enable", "--no-reload", "--", name)
+            pending.discard(name)
+    return not pending
+
+
+def _start_wrappers(unit: str, request: Handback) -> None:
+    """Start the wrappers of a unit, because an inactive one passes no reload on."""
+    for name in _list_boot_units(unit, request):
+        if name != unit and not name.endswith(".socket") and not show_unit(name).is_active:
+            systemctl("start", "--", name)
 
 
 def _list_boot_units(unit: str, request: Handback) -> list[str]:
@@ -129,7 +172,7 @@ def _start(unit: str) -> None:
     with suppress(Refused):  # systemd refuses if it has unloaded the unit, which also resets it.
         systemctl("reset-failed", "--", unit)
     run_job("start", unit)
-    if not (status := show_unit(unit)).is_active:
+    if (status := show_unit(unit))["ActiveState"] and not status.is_active:
         raise Refused(
             msg(
                 "unprotect.start_failed",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from hasys.api.schema.node_steps import service_steps
@@ -12,15 +13,19 @@ from hasys.api.schema.node_steps.base import (
 )
 from hasys.config import NodeConfig
 from hasys.config.state import records
+from hasys.directories.storage.metadata_removal import not_released_error
+from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.features.protect.steps.guests import relocation
 from hasys.features.protect.steps.guests.host import check_host
 from hasys.features.protect.steps.services import disk_handover, job_steps, path_changes
 from hasys.features.protect.steps.services.disk_search import view_disk
 from hasys.features.protect.steps.services.handback import hand_back, remove_metadata_of
+from hasys.features.protect.steps.services.handback_outcome import Outcome
 from hasys.features.protect.steps.services.obstacles import check_other_writers
 from hasys.features.protect.steps.services.packages import open_package_database
 from hasys.features.protect.steps.services.prerequisites import check_prerequisites
 from hasys.features.protect.steps.services.takeover import read_socket_units, take_over
+from hasys.model.coded_messages import msg
 from hasys.model.service_protection import Findings, Handback, Prerequisites
 from hasys.node.programs import show_unit
 from hasys.node.step_runner import require_root
@@ -58,17 +63,24 @@ def get_handlers(config: NodeConfig) -> Handlers:
             directory.rmdir()
 
     def give_back(request: Handback) -> Findings:
-        # Neither a service nor a job may start without its data.
-        findings = disk_handover.hand_back(request) if node == request.holder else Findings()
-        try:
-            findings += hand_back(request, node)
-            for name, folder in request.guests.items() if node == request.holder else ():
-                findings += Findings(warnings=tuple(relocation.hand_back(name, folder, enable=request.enable)))
-        finally:  # The jobs must not stay off because a service fails to start.
+        outcome, is_holder = Outcome(node), node == request.holder
+        # Neither a service nor a job may start without its data, now or at boot.
+        if is_holder and not disk_handover.hand_back(request, outcome):
+            request = replace(request, enable=False, boot_units={})
+        findings = Findings()
+        with outcome.required():
+            findings = hand_back(request, node)
+        for name, folder in request.guests.items() if is_holder else ():
+            with outcome.required():
+                for path in filter(is_write_protected, request.directories):
+                    raise not_released_error(path, node)
+                relocation.hand_back(name, folder, outcome, enable=request.enable)
+        with outcome.warning(partial(_describe_held_jobs, request.group, node)):
             job_steps.release(config, request.group, None, request.holder)
-        is_deleted = _record_file(directory, request.group).exists()  # Otherwise only some units have left the group.
-        copies = describe_copies(config, [request.group]) if is_deleted else ()
-        return replace(findings, warnings=(*findings.warnings, *copies))
+        with outcome.cleaning(request.group):
+            if _record_file(directory, request.group).exists():  # Otherwise only some units have left the group.
+                outcome.warnings += describe_copies(config, [request.group])
+        return findings + outcome.conclude()
 
     def copied_holds(groups: tuple[str, ...]) -> Findings:
         return Findings(warnings=tuple(describe_copies(config, groups)))
@@ -94,6 +106,14 @@ def get_handlers(config: NodeConfig) -> Handlers:
             *path_changes.get_handlers(config).items(),
         )
     )
+
+
+def _describe_held_jobs(group: str, node: str, error: str) -> str:
+    return msg(
+        "unprotect.jobs_not_returned",
+        "the scheduled jobs stay off on {node} ({error}); correct that, and run 'hasys unprotect {group}' there",
+        group=group, node=node, error=error,
+    )  # fmt: skip
 
 
 def _check(needed: Prerequisites) -> Findings:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
 from itertools import takewhile
@@ -22,6 +23,7 @@ from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 
 ALIAS_DIR = Path("/usr/local/lib/systemd/system")
 """A directory in which a link gives a unit another name without enabling it."""
+VENDOR_DIRS = (Path("/lib/systemd/system"), Path("/usr/lib/systemd/system"))
 SOCKET_DROP_IN = "hasys-sockets.conf"
 """The drop-in that starts the socket units of a service together with it. It is also the record of these units."""
 
@@ -29,10 +31,11 @@ SOCKET_DROP_IN = "hasys-sockets.conf"
 def take_over(request: Takeover) -> None:
     """Disable and stop the service and its socket units, and create the directories that its group replicates."""
     handover.take_over(request.unit)
+    remove_self_alias(request.unit)
     status = show_unit(request.unit)
     # 'systemctl disable' removes a unit's aliases. rsyslog cannot start without its alias, and scripts use others.
     for link in alias_links(status):
-        if not link.is_symlink():
+        if not os.path.lexists(link):
             link.parent.mkdir(parents=True, exist_ok=True)
             link.symlink_to(status["FragmentPath"])
     if request.sockets:
@@ -70,7 +73,18 @@ def read_socket_units(unit: str) -> list[str]:
 def alias_links(status: UnitStatus) -> Iterator[Path]:
     """Yield the links that preserve the aliases of a unit while it is disabled."""
     if status["FragmentPath"] and "@" not in status["Id"]:
-        yield from (ALIAS_DIR / name for name in _read_setting(Path(status["FragmentPath"]), "Alias"))
+        names = _read_setting(Path(status["FragmentPath"]), "Alias")
+        yield from (ALIAS_DIR / name for name in names if name != status["Id"])
+
+
+def remove_self_alias(unit: str) -> None:
+    """Remove the link that 0.6.0 made for an alias that is the unit's own name. systemd refuses to enable such a unit.
+
+    A link to a file that systemd would not find by itself is the only way to the unit, and stays.
+    """
+    link, directories = ALIAS_DIR / unit, (systemd.UNIT_DIR, *VENDOR_DIRS)
+    if link.is_symlink() and link.readlink() in (directory / unit for directory in directories):
+        link.unlink()
 
 
 def _read_setting(file: Path, name: str) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.unfinished_commands import GROUP_CHANGE
@@ -14,6 +15,7 @@ from hasys.features.protect.workflow.group_change.transition import (
     fetch_objects,
     find_groups_elsewhere,
 )
+from hasys.features.protect.workflow.handback import repeat_once
 from hasys.features.protect.workflow.jobs import wait_for_gated_runs
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
@@ -111,9 +113,10 @@ async def run_transition(
             ).run()
 
         async def undo(cause: str) -> None:
-            on_progress(msg("group_change.undoing", "undoing the change of {group}", group=change.group))
+            notice = msg("group_change.undoing", "undoing the change of {group}", group=change.group)
+            on_progress(concat(cause, notice))
             try:
-                await run(is_undo=True)
+                await repeat_once(partial(run, is_undo=True), on_progress)
             except HasysError as failure:
                 advice = msg(
                     "group_change.undo_failed",

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import schedule_steps
+from hasys.features.protect.workflow.handback import unprotect_group
 from hasys.features.protect.workflow.procedures.session import Session
-from hasys.features.protect.workflow.unprotect import UnprotectPlan, plan_unprotect, unprotect_group
+from hasys.features.protect.workflow.unprotect import UnprotectPlan, plan_unprotect
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
 from hasys.model.service_protection import Handback

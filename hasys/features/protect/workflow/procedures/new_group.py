@@ -68,7 +68,7 @@ def create_from_module(
     if plan.values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
         _install(session, group, plan)
     else:
-        apply_or_roll_back(session, group.profile, group.name, lambda: _install(session, group, plan))
+        apply_or_roll_back(session, group.profile, group.name, lambda: _install(session, group, plan), plan.nodes)
     on_installed(plan)
     verify(session, group.name, group.proof, group.address)
 

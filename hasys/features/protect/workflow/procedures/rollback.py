@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from hasys.features.protect.workflow.procedures.session import Session
@@ -14,8 +14,10 @@ from hasys.util.cancellation import finish_despite_cancellation
 from hasys.workflows.tracking import Superseded
 
 
-def apply_or_roll_back(session: Session, profile: ServiceProfile, group: str, apply: Callable[[], None]) -> None:
-    """Call ``apply``. If it fails or is interrupted, return the service to systemd."""
+def apply_or_roll_back(
+    session: Session, profile: ServiceProfile, group: str, apply: Callable[[], None], undone_on: Sequence[str] = ()
+) -> None:
+    """Call ``apply``. If it fails or is interrupted, return the service to systemd. See :func:`roll_back`."""
     # The prompt may have waited for long, and a rollback must not delete a group that another user has created since.
     for name in profile.units:
         session.run(partial(check_not_protected, unit=name, group=group))
@@ -26,10 +28,12 @@ def apply_or_roll_back(session: Session, profile: ServiceProfile, group: str, ap
         raise
     except (HasysError, OSError, KeyboardInterrupt) as error:
         cause = str(error) or msg("protect.interrupted", "interrupted")
-        session.on_warning(msg("protect.rolling_back", "returning {unit} to systemd", unit=unit))
+        session.on_warning(concat(cause, "\n", msg("protect.rolling_back", "returning {unit} to systemd", unit=unit)))
         try:
             node = session.run(
-                lambda cluster: finish_despite_cancellation(roll_back(cluster, profile, group, session.timeout))
+                lambda cluster: finish_despite_cancellation(
+                    roll_back(cluster, profile, group, session.timeout, session.on_warning, undone_on)
+                )
             )
         except HasysError as failure:
             raise Refused(

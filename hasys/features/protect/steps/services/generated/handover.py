@@ -22,6 +22,7 @@ from hasys.features.protect.steps.services.generated.unit_files import (
     read_unit,
     save_origin,
 )
+from hasys.features.protect.steps.services.handback_outcome import Outcome
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
 from hasys.model.compose import UNIT_PREFIX
@@ -87,27 +88,36 @@ def _stop_program(first: int) -> None:
         )
 
 
-def hand_back(unit: str, *, is_holder: bool) -> list[str]:
-    """Remove a generated unit, and on the holder run its program or project as before. Return the warnings."""
+def hand_back(unit: str, outcome: Outcome, *, is_holder: bool) -> None:
+    """Remove a generated unit, and on the holder run its program or project as before."""
     if not (text := read_unit(unit)):
-        return []
-    origin = read_origin(unit) or Origin()
-    restored = [line for line in origin.lines if is_holder and start_lines.restore(line)]
-    warnings = [
+        return
+    origin, restored = read_origin(unit) or Origin(), []
+    for line in origin.lines if is_holder else ():
+        with outcome.cleaning(line.location):
+            restored += [line] if start_lines.restore(line) else []
+    outcome.warnings += (
         msg("generated.stays_disabled", "{name} stays disabled, because another node has the current data", name=name)
         for name in (*(line.location for line in origin.lines), *origin.enabled_units)
         if not is_holder
-    ]
+    )
     if directory := read_directory(text):
-        warnings += lifecycle.hand_back(_project_of(unit), directory, is_holder=is_holder)
-        if is_holder and origin.enabled_units:
-            systemctl("enable", "--now", "--", *origin.enabled_units)
+        outcome.warnings += lifecycle.hand_back(_project_of(unit), directory, is_holder=is_holder)
+        for name in origin.enabled_units if is_holder else ():
+            with outcome.enabling(name):
+                systemctl("enable", "--now", "--", name)
     elif is_holder and not _is_still_running(origin):
         if not restored:
-            return [_keep_unit(unit)]
-        _run_until_reboot(unit, text, restored[0])
-    discard(unit)
-    return warnings
+            _keep_unit(unit, outcome)
+            return
+        if _stays_up(unit):
+            with outcome.cleaning(unit):
+                _run_until_reboot(unit, text)
+                discard(unit)
+            return
+        _run_start_line(unit, restored[0])  # The unit may be the reason for a rollback.
+    with outcome.cleaning(unit):
+        discard(unit)
 
 
 @contextmanager
@@ -153,7 +163,7 @@ def _has_ended(status: UnitStatus) -> bool:
     return not (status.is_active_or_pending and status["Result"] == "success")
 
 
-def _keep_unit(unit: str) -> str:
+def _keep_unit(unit: str, outcome: Outcome) -> None:
     """Leave the program to its unit, because this machine has nothing else that starts it."""
     if not _stays_up(unit):
         raise Refused(
@@ -163,20 +173,22 @@ def _keep_unit(unit: str) -> str:
                 unit=unit,
             )
         )
-    systemctl("enable", "--", unit)
-    _forget_origin(unit)
-    return msg("generated.unit_kept", "{unit} is kept, and starts the program at boot", unit=unit)
+    with outcome.enabling(unit):
+        systemctl("enable", "--", unit)
+        outcome.warnings.append(msg("generated.unit_kept", "{unit} is kept, and starts the program at boot", unit=unit))
+    with outcome.cleaning(unit):
+        _forget_origin(unit)
 
 
-def _run_until_reboot(unit: str, text: str, line: start_lines.StartLine) -> None:
-    """Run the program from a copy of its unit below /run. After a reboot, the restored line starts it."""
-    if _stays_up(unit):
-        environment = systemd.RUNTIME_DIR.parent.parent / environment_file(unit).name
-        replace_file(environment, read_or_empty(environment_file(unit)), durable=False)
-        text = text.replace(str(environment_file(unit)), str(environment))
-        replace_file(systemd.RUNTIME_DIR / unit, text.encode(), PUBLIC_MODE, durable=False)
-        return
-    # The unit may be the reason for a rollback.
+def _run_until_reboot(unit: str, text: str) -> None:
+    """Let the program continue in a copy of its unit below /run. After a reboot, the restored line starts it."""
+    environment = systemd.RUNTIME_DIR.parent.parent / environment_file(unit).name
+    replace_file(environment, read_or_empty(environment_file(unit)), durable=False)
+    text = text.replace(str(environment_file(unit)), str(environment))
+    replace_file(systemd.RUNTIME_DIR / unit, text.encode(), PUBLIC_MODE, durable=False)
+
+
+def _run_start_line(unit: str, line: start_lines.StartLine) -> None:
     settings = (f"User={line.user}", f"WorkingDirectory={line.directory}")
     options = ("--service-type=exec", "--remain-after-exit", *(f"--property={setting}" for setting in settings))
     command = ("/bin/bash", "-c", line.command.replace("$", "$$"))
