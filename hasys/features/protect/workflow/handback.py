@@ -33,7 +33,7 @@ from hasys.features.protect.workflow.unprotect import (
     plan_unprotect,
 )
 from hasys.model.coded_messages import join_texts, msg
-from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
+from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.service_protection import Handback
 from hasys.util.cancellation import finish_despite_cancellation
 from hasys.v1 import objects_pb2 as pb
@@ -93,7 +93,7 @@ async def repeat_once(step: Callable[[], Awaitable[_Result]], on_warning: Progre
     """Run a repeatable step on which a stopped service waits. An agent or a leader may just have restarted."""
     try:
         return await step()
-    except (Superseded, TimedOut, NotFound):
+    except (Superseded, NotFound):
         raise
     except HasysError as error:
         on_warning(msg("unprotect.repeating", "{error}; trying again", error=error))
