@@ -90,6 +90,16 @@ PAST_FAULTS = {
             "unit/placement/test_directory_replica_eligibility.py",
         ),
     ),
+    "redis-protected-without-journal": Fault(
+        "0.7.0",
+        "A failover lost all writes since the last snapshot of a Redis that 'hasys protect' had only warned about.",
+        Bug(
+            "features/protect/steps/proof/redis_durability.py",
+            "        edit.apply()",
+            "        pass",
+            "integration/protect/test_durable_settings.py",
+        ),
+    ),
     "paused-node-writes-shared-disk": Fault(
         "0.6.0",
         "A virtual machine that was paused past a failover overwrote synced data on a shared disk when it resumed.",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from hasys.util.features import Hook
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from hasys.node.doctor.host_checks import Finding
     from hasys.v1 import api_pb2 as api
     from hasys.v1 import objects_pb2 as pb
+    from hasys.workflows.installation.modules import InstallPlan
 
 GROUP_NOTES: Sequence[Hook[Callable[[api.GroupView, TimeFormatter, bool], Iterable[str]]]] = (
     Hook("hasys.features.backups.status:list_notes"),
@@ -36,6 +38,10 @@ NEW_GROUP_OFFERS: Sequence[Hook[Callable[[str, Sequence[pb.Object], bool], None]
     Hook("hasys.features.backups.commands.backup_offer:offer_backups"),
 )
 """What ``hasys protect`` offers for the group that it has created. The flag says whether it may ask questions."""
+PLAN_MODULE_SETTINGS: Hook[
+    Callable[[InstallPlan, Sequence[pb.Object], ProposalReport, bool], Callable[[], AbstractContextManager[None]]]
+] = Hook("hasys.features.protect.commands.durability:plan_module_settings")
+"""Plans the changes of the settings with which a module's service can lose data. The flag is ``--keep-settings``."""
 FIX_DIFFERENCES: Hook[Callable[[str, ProposalReport, bool, bool], None]] = Hook(
     "hasys.features.protect.commands.diff_fix:fix_differences"
 )

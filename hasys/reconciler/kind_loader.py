@@ -61,6 +61,7 @@ _Change = tuple[pb.Object, bool]
 DRILLS: Hook[type[Drills]] = Hook("hasys.features.drills.agent:DrillService")
 RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.features.migration.agent:run_step")
 WIRE_RELEASES: Hook[_Wire] = Hook("hasys.features.protect.agent.supplier:wire")
+WIRE_DATA_RISKS: Hook[Callable[[Components], None]] = Hook("hasys.features.protect.agent.risk_watch:wire")
 WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.features.backups.agent.wiring:wire")
 WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.features.backups.agent.restores.service:wire")
 

@@ -93,6 +93,8 @@ class ReleaseSupplier(Protocol):
 
 START_GATE: ServiceKey[StartGate] = ServiceKey()
 RELEASE_SUPPLIER: ServiceKey[ReleaseSupplier] = ServiceKey()
+DATA_RISKS: ServiceKey[Callable[[str], str]] = ServiceKey()
+"""Describes the settings with which a running unit can lose acknowledged data, or returns ""."""
 COMPARE_SOON: ServiceKey[Callable[[], None]] = ServiceKey()
 """Has this node's software examined for the comparison of nodes now, without waiting for the result."""
 

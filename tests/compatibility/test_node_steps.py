@@ -50,6 +50,7 @@ LATER_STEPS: set[object] = {
     pg.repair_settings,
     service_steps.check_guest_host,
     service_steps.copied_holds,
+    service_steps.find_data_risks,
     service_steps.move_guest,
     service_steps.move_guest_back,
     service_steps.stage_guest,

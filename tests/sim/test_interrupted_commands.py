@@ -227,6 +227,8 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         "hasys.features.protect.commands.addition.new_parts.find_new_jobs": lambda *_: JobPlan(),
         "hasys.features.protect.commands.addition.new_parts.find_uses": lambda units: {},
         "hasys.features.protect.commands.flow.plan_proof": lambda *_: None,
+        "hasys.features.protect.commands.durability.show_unit": lambda unit: None,
+        "hasys.features.protect.commands.durability.find_risks": lambda *_, **__: (),
         "hasys.manager.commands.manager_protection.list_local_addresses": list,
         "hasys.manager.commands.manager_protection.local_node_name": lambda: "n1",
         "hasys.manager.commands.manager_protection.load_protection": lambda: None,

@@ -15,6 +15,7 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from hasys.api.schema.node_steps.base import parse_command
+from hasys.features.protect.steps.proof.setting_changes import SettingChange, changing
 from hasys.features.protect.workflow.group_change.checks import fetch_changeable
 from hasys.features.protect.workflow.group_change.editor import GroupEditor
 from hasys.features.protect.workflow.group_change.transition import GroupChange
@@ -262,6 +263,29 @@ def test_failed_rollback_names_the_command_that_completes_it(cluster: Protection
     assert cluster.settle() == State(remedies=("hasys unprotect db",))
     run(cluster, unprotect)
     assert cluster.settle() == UNPROTECTED
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize("procedure", ["inspection", "module", "addition"])
+def test_settings_change_and_return_while_systemd_runs_the_service(
+    cluster: ProtectionCluster, procedure: str, fails: bool
+) -> None:
+    def note(step: str) -> None:
+        steps.append((step, first.runs_worker if procedure == "addition" else first.is_active))
+
+    steps: list[tuple[str, bool]] = []
+    first, session = cluster.nodes.servers["n1"], cluster.open_session(User())
+    change = SettingChange(UNIT, ("sync_binlog = 1",), partial(note, "apply"), partial(note, "undo"))
+    settings = partial(changing, [change], session.on_progress, session.on_warning)
+    run(cluster, *[protect] * (procedure == "addition"))
+    cluster.nodes.failing_units = {WORKER if procedure == "addition" else UNIT} if fails else set()
+    with pytest.raises(Refused) if fails else nullcontext():
+        if procedure == "module":
+            group = replace(NEW_GROUP, change_settings=settings)
+            create_from_module(session, group, plan_module(session), None, lambda plan: None)
+        else:
+            (add_worker if procedure == "addition" else protect)(session, change_settings=settings)
+    assert steps == [("apply", True), ("undo", True)][: 1 + fails]
 
 
 def test_rollback_gives_its_reason_first(cluster: ProtectionCluster) -> None:

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from hasys.api.schema.kinds import ref_of
 from hasys.config import NodeConfig
-from hasys.features.protect.steps.proof.risky_settings import Risk, check_postgresql, find_risks
+from hasys.features.protect.steps.proof.risky_settings import check_postgresql, find_risks
+from hasys.features.protect.steps.proof.setting_changes import Risk
 from hasys.features.protect.steps.services.host_name import check_samba
 from hasys.features.protect.steps.services.processes import inspect_processes, list_unit_processes
 from hasys.model.coded_messages import msg
@@ -32,7 +33,9 @@ def check_application_settings(config: NodeConfig) -> Iterator[Finding]:
             names = [check_samba(unit, inspect_processes(list_unit_processes(show_unit(unit)))) for unit in units]
             risks += (Risk(line, "") for found in names for line in (*found.obstacles, *found.warnings))
             for database in (obj.postgresql for obj in members if obj.HasField("postgresql")):
-                risks += check_postgresql(database.metadata.name, _data_directory(database.spec.cluster))
+                risks += check_postgresql(
+                    database.metadata.name, _data_directory(database.spec.cluster), is_streaming=True
+                )
         except (HasysError, OSError) as error:
             yield Finding(WARN, title, str(error), "")
         else:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from hasys.reconciler.components import Components
-from hasys.reconciler.kind_loader import WIRE_RELEASES
+from hasys.reconciler.kind_loader import WIRE_DATA_RISKS, WIRE_RELEASES
 from hasys.reconciler.upgrades.wiring import start_package_services
 from hasys.resources.kind_registration import START_GATE
 
 _wire_releases = WIRE_RELEASES.find()  # The import belongs in the thread that loads this kind.
+_wire_data_risks = WIRE_DATA_RISKS.find()
 
 
 async def wire(agent: Components) -> None:
     start_package_services(agent)
+    if _wire_data_risks:
+        _wire_data_risks(agent)
     if _wire_releases and agent.services.get(START_GATE):
         await _wire_releases(agent)

@@ -43,7 +43,7 @@ async def query(parameters: Mapping[str, str], *command: str, timeout: float) ->
 async def save(parameters: Mapping[str, str]) -> None:
     """Make sure that the server's files have all of its data once it stops. Raise ``HasysError`` or ``OSError``."""
     file = parameters.get("config", "")
-    settings = await disk_threads.access(file, _read_settings, file, ReadBudget())
+    settings = await disk_threads.access(file, read_settings, file, ReadBudget())
     if settings.get("appendonly") != "yes":
         response = (await query(parameters, "save", timeout=SAVE_TIMEOUT_SECONDS)).strip()
         if response != "OK":
@@ -52,7 +52,7 @@ async def save(parameters: Mapping[str, str]) -> None:
 
 def list_data_files(parameters: Mapping[str, str]) -> dict[str, Path]:
     """Return the existing snapshot and append-only files by name. This blocks, and raises ``OSError``."""
-    settings = _DATA_FILES | _read_settings(parameters.get("config", ""), ReadBudget())
+    settings = _DATA_FILES | read_settings(parameters.get("config", ""), ReadBudget())
     directory = Path(parameters.get("rundir", ""), settings.get("dir", ""))  # The agent starts the server in rundir.
     return {path.name: path.resolve() for name in _DATA_FILES if (path := directory / settings[name]).exists()}
 
@@ -64,7 +64,8 @@ def _read_lines(file: str, budget: ReadBudget) -> list[tuple[str, str]]:
     return [(match[1], match[3]) for match in _SETTING.finditer(text)]
 
 
-def _read_settings(file: str, budget: ReadBudget, depth: int = 0) -> dict[str, str]:
+def read_settings(file: str, budget: ReadBudget, depth: int = 0) -> dict[str, str]:
+    """Return the last value of each setting in a file and its includes. This blocks, and raises ``OSError``."""
     settings: dict[str, str] = {}
     for name, value in _read_lines(file, budget):
         settings[name.lower()] = value
@@ -72,5 +73,5 @@ def _read_settings(file: str, budget: ReadBudget, depth: int = 0) -> dict[str, s
             files = sorted(glob.glob(value)) if "\0" not in value else []
             budget.spend(Path(file), includes=len(files) or 1)
             for included in files:
-                settings |= _read_settings(included, budget, depth + 1)
+                settings |= read_settings(included, budget, depth + 1)
     return settings

@@ -17,7 +17,7 @@ import contextlib
 import logging
 import math
 import signal
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -72,6 +72,7 @@ def create_systemd_unit_driver(
     systemctl: Systemctl,
     last_node: str = "",
     gate: StartGate | None = None,
+    data_risks: Callable[[str], str] | None = None,
 ) -> SupervisedDriver:
     """Return the driver for a SystemdUnit.
 
@@ -83,7 +84,7 @@ def create_systemd_unit_driver(
     external = tuple(f"{cgroup_root}/{path.strip('/')}" for path in spec.runs_in)
     paths = replace(paths, cgroup=CompositeCgroup(Path(cgroup_path), external))
     has_moved = last_node not in ("", context.instance.node)
-    service = SystemdService(paths, spec, cgroup_root, systemctl, context, has_moved=has_moved)
+    service = SystemdService(paths, spec, cgroup_root, systemctl, context, has_moved=has_moved, data_risks=data_risks)
     is_worker, is_success_final = spec.on_success == spec.Repeat, spec.on_success == spec.GiveUp
     return SupervisedDriver(
         context, service, spec.restart, is_worker=is_worker, is_success_final=is_success_final, gate=gate
@@ -104,11 +105,13 @@ class SystemdService(Service):
         context: DriverContext,
         *,
         has_moved: bool = False,
+        data_risks: Callable[[str], str] | None = None,
     ) -> None:
         super().__init__(paths)
         self._has_moved = has_moved
         """Whether the resource last ran on another node."""
         self._unit = spec.unit
+        self._data_risks = data_risks or (lambda unit: "")
         self._cgroup_root = cgroup_root
         self._systemctl = systemctl
         self._context = context
@@ -455,7 +458,7 @@ class SystemdService(Service):
                 (await self._unfenceable_reason(status), *unit_checks_and_drop_in.find_risks(status, self._triggers)),
             ),
         )
-        self._set_warning(risks)
+        self._set_warning(join_texts("; ", filter(None, (risks, self._data_risks(self._unit)))))
         if risks not in ("", self._risks):
             self._context.record_event("RiskFound", risks)
         elif self._risks and not risks:

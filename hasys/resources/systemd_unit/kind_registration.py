@@ -8,6 +8,7 @@ from hasys.resources.application.cgroup import find_mount
 from hasys.resources.application.kind_registration import explain_not_drillable
 from hasys.resources.driver import TemporaryError
 from hasys.resources.kind_registration import (
+    DATA_RISKS,
     START_GATE,
     Implementation,
     PreflightContext,
@@ -33,6 +34,7 @@ SYSTEMD_UNIT = Implementation(
         factory.systemctl,
         resource.status.node,
         factory.services.get(START_GATE),
+        factory.services.get(DATA_RISKS),
     ),
     preflight=_preflight_unit,
     requirements=lambda resource: Requirements(units=(resource.spec.unit,), cgroups=tuple(resource.spec.runs_in)),

@@ -121,10 +121,10 @@ def test_ordinary_servers_get_no_warning_of_late_saving(images) -> None:
 def test_only_a_client_proves_a_broker(images) -> None:
     with open_office(images, BROKER) as office:
         output = office.sh("n1", f"hasys protect mosquitto --address {VIP} --yes --proof drill").output
-        assert has_message(output, "risk.saves_periodically", names="autosave_interval")
+        assert "autosave_interval" in output
         assert has_message(output, "proof.only_started")
         assert has_message(office.sh("n1", "hasys status mosquitto").output, "proof.started_in_drill")
-        assert has_message(office.sh("n1", "hasys doctor", check=False).output, "risk.saves_periodically")
+        assert "autosave_interval" not in office.sh("n1", "hasys doctor", check=False).output
 
         add = "hasys protect --group mosquitto --yes --proof drill --client"
         assert has_message(office.sh("n1", f"{add} true", check=False).output, "proof.client_proves_nothing")

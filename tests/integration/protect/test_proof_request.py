@@ -14,9 +14,10 @@ import pytest
 from hasys.features.protect.steps.proof.activity import ActivityMeter, is_reached
 from hasys.features.protect.steps.proof.monitor import build_monitor, choose_request
 from hasys.features.protect.steps.proof.own_address import find_address_mentions
+from hasys.features.protect.steps.proof.redis_durability import check_redis
 from hasys.features.protect.steps.proof.remote_backends import parse_peers
 from hasys.features.protect.steps.proof.request_choice import RequestChooser, encode_url, find_marker
-from hasys.features.protect.steps.proof.risky_settings import check_tomcat, judge_mysql, judge_redis
+from hasys.features.protect.steps.proof.risky_settings import check_tomcat, judge_mysql
 from hasys.features.protect.steps.proof.web_sites import WebSites, parse_web_sites, read_configuration
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener
@@ -181,13 +182,14 @@ def codes(risks) -> list[str]:
     return [risk.problem.code.removeprefix("risk.") for risk in risks]
 
 
-def test_database_settings() -> None:
-    assert codes(judge_mysql("db", [["1", "0"]], [])) == []
-    rows = [["2", "1"], ["MyISAM", "shop", "a"], ["MEMORY", "shop", "b"]]
-    assert codes(judge_mysql("db", rows, [])) == ["loses_commits", "loses_commits", "myisam", "memory_tables"]
-    assert codes(judge_redis("cache", ["/var/log/redis.log"], "always")) == ["no_aof"]
-    assert codes(judge_redis("cache", ["/a.aof"], "everysec")) == ["loses_commits"]
-    assert codes(judge_redis("cache", ["/a.aof"], "always")) == []
+def test_database_settings(tmp_path: Path) -> None:
+    assert codes(judge_mysql("db", [["1", "1"]], [], [])) == []
+    rows = [["2", "0"], ["MyISAM", "shop", "a"], ["MEMORY", "shop", "b"]]
+    assert codes(judge_mysql("db", rows, [], [])) == ["loses_commits", "loses_commits", "myisam", "memory_tables"]
+    assert codes(check_redis("cache", "", [], ["/var/log/redis.log"])) == ["no_aof"]
+    for value, expected in (("everysec", ["loses_commits"]), ("always", [])):
+        (tmp_path / "redis.conf").write_text(f"appendonly yes\nappendfsync {value}\n")
+        assert codes(check_redis("cache", f"redis-server {tmp_path}/redis.conf", [], ["/a.aof"])) == expected
 
 
 def test_tomcat_sessions(tmp_path: Path) -> None:

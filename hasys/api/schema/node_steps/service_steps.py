@@ -70,6 +70,11 @@ def copied_holds(groups: tuple[str, ...]) -> Findings:
     """Return a warning if the node has holds or pins that were copied for these groups."""
 
 
+@step("node service find-data-risks")
+def find_data_risks(group: str) -> dict[str, str]:
+    """Describe, for each running unit of a group, the settings with which it can lose acknowledged data."""
+
+
 @step("node service view-disk")
 def view_disk(disk: DataDisk) -> DiskView:
     """Describe a disk that another node has mounted, or is about to mount."""

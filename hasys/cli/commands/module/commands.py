@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,10 +18,16 @@ from hasys.cli.cluster_context_selection import context_option, current_cluster_
 from hasys.cli.commands.apply import ApplyRequest
 from hasys.cli.commands.module import parameters, sources
 from hasys.cli.commands.module.plan_summary import print_install_summary, print_restart_notice
-from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_options, report_proposal
+from hasys.cli.commands.module.proposal_report import (
+    ProposalReport,
+    keep_settings_option,
+    proposal_options,
+    report_proposal,
+)
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
+from hasys.cli.feature_table import PLAN_MODULE_SETTINGS
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
@@ -139,6 +146,7 @@ def show(name: str) -> None:
     metavar="FINGERPRINT",
     help="Fingerprint of the key that signed the module file. The key is trusted from now on.",
 )
+@keep_settings_option
 @click.option("--dry-run", is_flag=True, help="Check the servers and show the proposal, without changing anything.")
 @click.option("-y", "--yes", is_flag=True, help="Apply without asking for confirmation.")
 @proposal_options
@@ -148,6 +156,7 @@ def show(name: str) -> None:
 def install(
     name: str, settings: Sequence[str], elsewhere: Sequence[str], group: str, display_name: str, nodes: Sequence[str],
     out: Path | None, key: str, dry_run: bool, yes: bool, output: str, expect: str, timeout: float, address: str,
+    keep_settings: bool,
 ) -> None:  # fmt: skip
     """Make a service highly available with a module.
 
@@ -168,7 +177,7 @@ def install(
     with report_proposal(output, expect, dry_run=dry_run) as report:
         _install(
             definition, group or definition.name, settings, elsewhere, nodes, out, report, dry_run=dry_run, yes=yes,
-            timeout=timeout, is_upgrade=False, display_name=display_name,
+            timeout=timeout, is_upgrade=False, display_name=display_name, keeps_settings=keep_settings,
             source="" if definition is builtin_modules().get(name) else os.path.abspath(name),
         )  # fmt: skip
 
@@ -354,7 +363,7 @@ def _confirm_trust_in_signer(expected: str, module_name: str, signer: str) -> bo
 def _install(
     definition: Module, group: str, settings: Sequence[str], site_addresses: Sequence[str],
     requested_nodes: Sequence[str], out: Path | None, report: ProposalReport, *, dry_run: bool, yes: bool,
-    timeout: float, is_upgrade: bool, display_name: str = "", source: str = "",
+    timeout: float, is_upgrade: bool, display_name: str = "", source: str = "", keeps_settings: bool = False,
 ) -> None:  # fmt: skip
     """Collect the parameters, check and prepare the servers, and apply the manifest or write it to ``out``."""
     if out is not None and out.exists():
@@ -380,7 +389,10 @@ def _install(
     plan = replace(
         plan, manifest=with_display_name(plan.manifest, display_name), display_name=display_name, source=source
     )
-    report.propose(plan.manifest, load_manifest(definition, plan.manifest).objects, plan.values)
+    objects = load_manifest(definition, plan.manifest).objects
+    report.propose(plan.manifest, objects, plan.values)
+    plan_settings = None if is_upgrade or out is not None else PLAN_MODULE_SETTINGS.find()
+    change_settings = plan_settings(plan, objects, report, keeps_settings) if plan_settings else nullcontext
     report.seal()
     report.preparation, report.restart_on = list(plan.steps), plan.restart_on
     if plan.addresses is not None:
@@ -408,12 +420,13 @@ def _install(
         return
     if not yes:
         _confirm()
-    run_with_client(
-        lambda cluster: execute_install(
-            cluster, plan, timeout, dry_run_first=False, on_progress=print_message, on_applied=click.echo,
-            on_warning=warn,
-        )
-    )  # fmt: skip
+    with change_settings():
+        run_with_client(
+            lambda cluster: execute_install(
+                cluster, plan, timeout, dry_run_first=False, on_progress=print_message, on_applied=click.echo,
+                on_warning=warn,
+            )
+        )  # fmt: skip
     if definition.notes:
         print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
 

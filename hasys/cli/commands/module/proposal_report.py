@@ -44,6 +44,8 @@ class ProposalReport:
     """The sentence that says how the group will be proven."""
     effects: list[str] = field(default_factory=list)
     """The sentences that describe the change of an existing group, or of a guest."""
+    settings: list[str] = field(default_factory=list)
+    """The sentences that say which settings of the services change."""
     warnings: list[str] = field(default_factory=list)
     obstacles: list[str] = field(default_factory=list)
     fixes: list[Fix] = field(default_factory=list)
@@ -63,7 +65,7 @@ class ProposalReport:
 
         ``replacements`` are the fingerprints of what the preparation replaces on the Standbys.
         """
-        if details := [*sorted(self.jobs), *replacements]:
+        if details := [*sorted(self.jobs), *replacements, *self.settings]:
             self.fingerprint = hashlib.sha256(repr((self.fingerprint, details)).encode()).hexdigest()[:12]
         if self.expected_fingerprint not in ("", self.fingerprint):
             raise Refused(
@@ -92,6 +94,7 @@ class ProposalReport:
             "standbySteps": {node: list(map(translate, steps)) for node, steps in self.standby_steps.items()},
             "proof": translate(self.proof),
             "effects": list(map(translate, self.effects)),
+            "settings": list(map(translate, self.settings)),
             "warnings": list(map(translate, self.warnings)),
             "obstacles": list(map(translate, self.obstacles)),
             "fixes": commands,
@@ -102,6 +105,13 @@ def expect_option(command: CommandFunction) -> CommandFunction:
     return click.option(
         "--expect", default="", metavar="FINGERPRINT",
         help="Change nothing unless the proposal still has this fingerprint, which --dry-run -o json prints.",
+    )(command)  # fmt: skip
+
+
+def keep_settings_option(command: CommandFunction) -> CommandFunction:
+    return click.option(
+        "--keep-settings", is_flag=True,
+        help="Do not change settings that can lose data, such as those of a cache. The status then shows the risk.",
     )(command)  # fmt: skip
 
 

@@ -16,6 +16,7 @@ from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.output.printing import print_message
 from hasys.features.protect.commands import data_origin, jobs, later_proof, selection
+from hasys.features.protect.commands.durability import plan_settings
 from hasys.features.protect.commands.standbys import propose_standbys
 from hasys.features.protect.steps.services import new_parts, path_changes
 from hasys.features.protect.steps.services.application_paths import HOMES
@@ -55,6 +56,7 @@ class Addition:
     force: bool
     session: Session
     report: ProposalReport
+    keeps_settings: bool = False
     added_jobs: Sequence[str] = ()
     skipped_jobs: Sequence[str] = ()
 
@@ -106,9 +108,11 @@ def _plan_change(request: Addition) -> ChangePlan | None:
     _check_findings(
         request, change, profile, replace(standbys.findings, obstacles=(*obstacles, *standbys.findings.obstacles))
     )
+    units, objects = [part.unit for part in profile.parts], list(change.after.values())
+    settings = plan_settings(units, objects, request.report, keeps_settings=request.keeps_settings)
     request.report.seal(plan.fingerprint for plan in standbys.plans if plan.has_work)
     edit_again = partial(_edit, request, stored, profile, job_plan)
-    return ChangePlan(change, standbys, job_plan, edit_again, profile.data_links)
+    return ChangePlan(change, standbys, job_plan, edit_again, profile.data_links, settings)
 
 
 def _classify_words(request: Addition) -> Addition:

@@ -16,6 +16,7 @@ from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import echo
 from hasys.comparison.machine import Machine
 from hasys.features.protect.commands import jobs, proposal
+from hasys.features.protect.commands.durability import plan_settings
 from hasys.features.protect.commands.local_parts import with_local_parts
 from hasys.features.protect.commands.proof import plan_proof
 from hasys.features.protect.commands.request import Request
@@ -94,7 +95,9 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
     needed = profile.prerequisites
     unit_files = {path: value for path, value in needed.identical_files.items() if "/systemd/" in path}
     needed, findings = replace(needed, identical_files=unit_files), Findings(profile.findings.obstacles)
-    if values.get("data") == "copies":  # PostgreSQL replicates by itself, and hasys sets its listen_addresses.
+    if (
+        is_streaming := values.get("data") == "copies"
+    ):  # PostgreSQL replicates by itself, and hasys sets its listen_addresses.
         note = msg(
             "protect.postgresql_shared_configuration",
             "the other nodes get this postgresql.conf and pg_hba.conf; their own go to the quarantine if they differ",
@@ -132,7 +135,7 @@ def protect_with_module(request: Request, definition: Module, values: dict[str, 
         if definition.notes:
             print_message(localized(templates.render_post_install_notes(definition, installed.values, group)))
 
-    new_group = _complete_proposal(request, plan.manifest, manifests.objects, standbys)
+    new_group = _complete_proposal(request, plan.manifest, manifests.objects, standbys, is_streaming=is_streaming)
     plan_again = None if refusal is None else partial(_plan_module, request, definition, values)
     create_from_module(request.session, new_group, plan, plan_again, print_notes)
     make_offers(request.session, request.group, manifests.objects)
@@ -187,8 +190,14 @@ def _plan_proof(request: Request, objects: Sequence[pb.Object]) -> ProofPlan | N
     return plan_proof(request.group, objects, profile.units, listeners, options, request.report)
 
 
-def _complete_proposal(request: Request, manifest: str, objects: Sequence[pb.Object], standbys: Standbys) -> NewGroup:
-    """Plan the proof, and state what applying does."""
+def _complete_proposal(
+    request: Request, manifest: str, objects: Sequence[pb.Object], standbys: Standbys, *, is_streaming: bool = False
+) -> NewGroup:
+    """Plan the changes of settings and the proof, and state what applying does."""
+    settings = plan_settings(
+        request.profile.units, objects, request.report, keeps_settings=request.keeps_settings,
+        is_streaming=is_streaming,
+    )  # fmt: skip
     proof = _plan_proof(request, objects)
     jobs.print_jobs(request.jobs, request.report)
     request.report.seal(plan.fingerprint for plan in standbys.plans if plan.has_work)
@@ -203,7 +212,7 @@ def _complete_proposal(request: Request, manifest: str, objects: Sequence[pb.Obj
         )
     )
     save = partial(save_manifest, request.out, extend_manifest(manifest, request.group, request.jobs))
-    return NewGroup(request.group, request.profile, request.address, request.jobs, standbys, proof, save)
+    return NewGroup(request.group, request.profile, request.address, request.jobs, standbys, proof, save, settings)
 
 
 def save_manifest(path: Path | None, manifest: str) -> None:

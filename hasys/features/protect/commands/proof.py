@@ -20,7 +20,6 @@ from hasys.features.protect.steps.proof.client_request import find_client_files
 from hasys.features.protect.steps.proof.monitor import build_monitor, choose_request, try_client
 from hasys.features.protect.steps.proof.remote_backends import find_remote_backends, needs_directory
 from hasys.features.protect.steps.proof.request_choice import ProofRequest
-from hasys.features.protect.steps.proof.risky_settings import find_risks
 from hasys.features.protect.workflow.procedures.verification import DRILL, NONE, SWITCHOVER, ProofOptions, ProofPlan
 from hasys.features.protect.workflow.protect import read_claims
 from hasys.model import cluster_level
@@ -55,11 +54,8 @@ def plan_proof(
     group: str, objects: Sequence[pb.Object], units: Iterable[str], listeners: Sequence[Listener],
     options: ProofOptions, report: ProposalReport,
 ) -> ProofPlan | None:  # fmt: skip
-    """Warn of risky settings, choose the request, and print the plan. The units must be running on this machine."""
+    """Choose the request, and print the plan. The units must be running on this machine."""
     running = {unit: show_unit(unit) for unit in units}
-    with _warn_of_errors(report):
-        for risk in find_risks(running, objects):
-            report.warn(concat(risk.problem, "; ", risk.fix))
     if run_with_client(read_claims).level < cluster_level.APPLICATIONS:
         if options.names_request or options.method in (DRILL, SWITCHOVER):
             feature = msg("feature.proof", "a proof")
@@ -85,7 +81,7 @@ def plan_proof(
                 )
             )
     if request is None and options.method != NONE:
-        with _warn_of_errors(report):
+        with warn_of_errors(report):
             request = choose_request(running, listeners, objects, "")
     if urlsplit(options.url).query:
         report.warn(
@@ -148,7 +144,7 @@ def _announce(plan: ProofPlan, report: ProposalReport) -> ProofPlan:
 
 
 @contextmanager
-def _warn_of_errors(report: ProposalReport) -> Iterator[None]:
+def warn_of_errors(report: ProposalReport) -> Iterator[None]:
     """Keep an unusual configuration from preventing the protection itself."""
     try:
         yield

@@ -15,7 +15,12 @@ from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.command_table import PROTECT_FORMS
 from hasys.cli.commands.module import parameters
-from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_options, report_proposal
+from hasys.cli.commands.module.proposal_report import (
+    ProposalReport,
+    keep_settings_option,
+    proposal_options,
+    report_proposal,
+)
 from hasys.cli.commands.new.display_name_option import display_name_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.interrupts import multi_step
@@ -137,6 +142,7 @@ def _resolve_skipped(words: Sequence[str], *, prefers_paths: bool = False) -> tu
     help="Take over from keepalived, pacemaker or patroni. See 'hasys protect --from --help'.",
 )  # fmt: skip
 @click.option("--no-module", is_flag=True, help="Build the group from the inspection even if a module fits.")
+@keep_settings_option
 @click.option("--force", is_flag=True, help="Continue although the inspection has found obstacles.")
 @click.option("--dry-run", is_flag=True, help="Inspect, check and show the proposal, without changing anything.")
 @renamed_option(
@@ -157,7 +163,7 @@ def protect(
     unit: Sequence[str], list_only: bool, address: str, elsewhere: Sequence[str], group: str, display_name: str,
     nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str], settings: Sequence[str], no_module: bool,
     force: bool, dry_run: bool, out: Path | None, yes: bool, output: str, expect: str, timeout: float,
-    merged: Sequence[str],
+    merged: Sequence[str], keep_settings: bool,
     url: str, client: str, proof: str | None,
 ) -> None:  # fmt: skip
     """Make a running application, systemd service or virtual machine highly available.
@@ -189,7 +195,9 @@ def protect(
         if group and not describes_new_group and (merged or addition.group_exists(group)):
             skipped = _resolve_skipped(skipped)
             addition.change_group(
-                addition.Addition(group, unit, added, skipped, sorted(set(merged)), force, session, report),
+                addition.Addition(
+                    group, unit, added, skipped, sorted(set(merged)), force, session, report, keep_settings
+                ),
                 proof_settings,
             )
             return
@@ -260,6 +268,7 @@ def protect(
             added_jobs=added_jobs,
             skipped_jobs=skipped_jobs,
             proof=proof_settings,
+            keeps_settings=keep_settings,
         )
         if choice and (values := _resolve_module_values(request, choice, settings, is_alone=is_alone)) is not None:
             flow.protect_with_module(request, builtin_modules()[choice.name], values)

@@ -34,3 +34,4 @@ class Request:
     skipped_jobs: Sequence[str] = ()
     jobs: JobPlan = field(default_factory=JobPlan)
     proof: ProofOptions = field(default_factory=ProofOptions)
+    keeps_settings: bool = False

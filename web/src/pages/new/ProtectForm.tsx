@@ -137,6 +137,7 @@ interface Adjustments {
   skipped: string[]
   answers: Answers
   usesDisk: boolean
+  keepsSettings: boolean
   isForced: boolean
 }
 
@@ -160,10 +161,11 @@ function Protection({ cluster, source, choice }: { cluster: Cluster; source: str
     skipped: [],
     answers: {},
     usesDisk: false,
+    keepsSettings: false,
     isForced: false,
   })
   const adjust = (change: Partial<Adjustments>) => setAdjustments({ ...adjustments, ...change })
-  const { extraUnits, added, skipped, answers, usesDisk, isForced } = adjustments
+  const { extraUnits, added, skipped, answers, usesDisk, keepsSettings, isForced } = adjustments
   /** The first proposal for the service that has a module, whose parameters are the detected ones. */
   const [detected, setDetected] = useState<{ unit: string; module: string; parameters: Answers }>()
   const usesModule =
@@ -193,6 +195,7 @@ function Protection({ cluster, source, choice }: { cluster: Cluster; source: str
     ...(module && detected ? toSetOptions(module, detected.parameters, answers) : []),
     ...(usesDisk ? ['--no-module', '--set=data=disk'] : []),
     ...toProofOptions(proof),
+    ...(keepsSettings ? ['--keep-settings'] : []),
     ...(isForced ? ['--force'] : []),
   ]
   const values = { ...detected?.parameters, ...answers }
@@ -268,6 +271,12 @@ function Protection({ cluster, source, choice }: { cluster: Cluster; source: str
                 />
               )}
               <ProofFields choice={proof} onChange={setProof} />
+              <Switch
+                label={t('protect.keepSettings')}
+                description={t('protect.keepSettingsHint')}
+                checked={keepsSettings}
+                onChange={(event) => adjust({ keepsSettings: event.currentTarget.checked })}
+              />
               <Switch
                 label={t('protect.force')}
                 description={t('protect.forceHint')}

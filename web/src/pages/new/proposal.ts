@@ -12,13 +12,15 @@ export interface Proposal {
   readonly changes: readonly { action: string; before: Manifest | null; after: Manifest | null }[]
   /** For an upgrade: the node on which the group restarts, if it does. */
   readonly restartOn: string
-  // Nodes with an earlier version omit the following five fields.
+  // Nodes with an earlier version omit the following six fields.
   readonly units?: readonly { name: string; reason: string }[]
   readonly jobs?: readonly { name: string; description: string }[]
   readonly standbySteps?: Readonly<Record<string, readonly string[]>>
   readonly proof?: string
   /** For the change of an existing group or of a guest: what it does. */
   readonly effects?: readonly string[]
+  /** The settings of the services that change, so that a failover loses no data. */
+  readonly settings?: readonly string[]
   readonly warnings: readonly string[]
   readonly obstacles: readonly string[]
   /** For each node, the shell commands that remove some of the obstacles. */
@@ -29,12 +31,13 @@ export type Topic = 'nodes' | 'clients' | 'data' | 'existingData' | 'checks' | '
 
 /** Return the topics of a new or changed group that have any lines, in the order in which they are shown. */
 export function listTopics(proposal: Proposal, t: TFunction): [string, readonly string[]][] {
-  const { units = [], jobs = [], standbySteps = {}, proof, effects = [] } = proposal
+  const { units = [], jobs = [], standbySteps = {}, proof, effects = [], settings = [] } = proposal
   const explain = (name: string, detail: string) => (detail ? `${name}: ${detail}` : name)
   const topics = {
     units: units.map(({ name, reason }) => explain(name, reason)),
     jobs: jobs.map(({ name, description }) => explain(name, description)),
     ...(effects.length ? { effects } : describeProposal(proposal, t)),
+    settings,
     standby: Object.entries(standbySteps).flatMap(([node, steps]) =>
       steps.map((step) => explain(node, step)),
     ),

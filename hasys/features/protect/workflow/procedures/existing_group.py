@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 
 from hasys.api.schema.proofs import proof_monitors
@@ -34,6 +35,8 @@ class ChangePlan:
     """Returns the layout after the change, with the links between the units that run on the holder now."""
     data_links: Mapping[str, str] = field(default_factory=dict)
     """The symbolic links through which the new units reach their data, with their targets."""
+    change_settings: Callable[[], AbstractContextManager[None]] = nullcontext
+    """Makes the new units durable, and restores their settings if its block fails."""
 
 
 def change_and_prove(
@@ -72,7 +75,8 @@ def _change(session: Session, plan: ChangePlan) -> None:
         others = [node for node in node_names(change.after) if node != change.holder]
         session.run(lambda cluster: check_links(cluster, others, links))
     session.run(lambda cluster: wait_for_runs(cluster, change.group, change.holder, plan.jobs, on_progress))
-    session.run(lambda cluster: execution.execute_change(cluster, change, timeout, on_progress))
+    with plan.change_settings():
+        session.run(lambda cluster: execution.execute_change(cluster, change, timeout, on_progress))
     report_redundancy(session, change.group)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 
 from hasys.features.protect.workflow.disks import check_links, check_standbys
@@ -30,6 +31,8 @@ class NewGroup:
     proof: ProofPlan | None
     save_manifest: Callable[[], None]
     """Is called before the first change, and also in a dry run."""
+    change_settings: Callable[[], AbstractContextManager[None]] = nullcontext
+    """Makes the running services durable, and restores their settings if its block fails."""
 
 
 def create_from_inspection(
@@ -46,7 +49,8 @@ def create_from_inspection(
             session.run(
                 lambda cluster: check_standbys(cluster, plan.nodes[1:], plan.profile.disks, plan.profile.aliases)
             )
-        apply_or_roll_back(session, group.profile, group.name, take_over)
+        with group.change_settings():
+            apply_or_roll_back(session, group.profile, group.name, take_over)
         verify(session, group.name, group.proof, group.address)
 
 
@@ -65,10 +69,14 @@ def create_from_module(
         shown, plan = plan.warnings, plan_again()
         for line in (line for line in plan.warnings if line not in shown):
             session.on_warning(line)
-    if plan.values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
-        _install(session, group, plan)
-    else:
-        apply_or_roll_back(session, group.profile, group.name, lambda: _install(session, group, plan), plan.nodes)
+    with group.change_settings():
+        if plan.values.get("data") in (
+            "volume",
+            "disk",
+        ):  # The data may have moved, so only the module knows what is safe.
+            _install(session, group, plan)
+        else:
+            apply_or_roll_back(session, group.profile, group.name, lambda: _install(session, group, plan), plan.nodes)
     on_installed(plan)
     verify(session, group.name, group.proof, group.address)
 
