@@ -61,7 +61,7 @@ PAST_FAULTS = {
         ),
     ),
     "two-sides-merged-silently": Fault(
-        "Unreleased",
+        "0.7.0",
         "After a split brain, the status said 'in sync' although acknowledged writes had left the service.",
         Bug(
             "directories/protocol/receiver_session.py",
