@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -130,9 +130,9 @@ def turn_off_archiving(cluster: Cluster) -> None:
 def check_restore(cluster: Cluster) -> None:
     wait_for_standby(cluster)
     sql(cluster, "create table kept as select 1 as n")
-    backup = re.findall(r"backup (\w{8}) is complete", run(cluster, "data backup db"))[-1]
+    time = datetime.now(UTC).isoformat()
     sql(cluster, "drop table kept")
-    run(cluster, f"data restore db --backup {backup} --yes")
+    run(cluster, f"postgresql restore db --time {time} --yes")
     assert sql(cluster, "select n from kept") == "1"
     sql(cluster, "drop table kept")
     wait_for_standby(cluster)
