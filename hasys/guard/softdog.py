@@ -11,14 +11,18 @@ from pathlib import Path
 from hasys.linux.procfs import read_value
 from hasys.util.files import path_exists
 
-IDENTITY = "Software Watchdog"
 CLASS_DIR = Path("/sys/class/watchdog")
 DEVICE_DIR = Path("/dev")
 
 
+def is_softdog(identity: str) -> bool:
+    """Return whether a driver's identity is that of softdog, the only one that calls itself software."""
+    return identity.partition(" ")[0] == "Software"
+
+
 def find_device() -> Path | None:
     """Return the device of softdog, or None if its module is not loaded."""
-    names = (entry.name for entry in CLASS_DIR.glob("watchdog*") if read_value(entry / "identity") == IDENTITY)
+    names = (entry.name for entry in CLASS_DIR.glob("watchdog*") if is_softdog(read_value(entry / "identity")))
     return next((DEVICE_DIR / name for name in names), None)
 
 

@@ -383,8 +383,8 @@ class WatchdogManager:
         self._device, self.error = device, ""
 
     def _arm_softdog_beside(self, device: WatchdogDevice, *, held: bool) -> None:
-        is_wanted = device.identity != softdog.IDENTITY and self._settings.device.is_char_device()  # Not a stand-in.
-        if not is_wanted or (path := softdog.find_device()) is None:
+        is_real = self._settings.device.is_char_device()  # A regular file may stand in for a watchdog.
+        if not is_real or softdog.is_softdog(device.identity) or (path := softdog.find_device()) is None:
             self._disarm_softdog()
             return
         inherited_fd, self._inherited_softdog_fd = self._inherited_softdog_fd, None

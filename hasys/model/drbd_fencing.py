@@ -43,9 +43,10 @@ def add_settings(text: str, minor: int, drbd_version: int) -> str | None:
             continue
         if re.search(rf"\b{keyword}\s", uncommented):
             return None
-        if section == "handlers" and not re.search(r"\bhandlers\b", uncommented):
-            text = text.replace("\n  net {\n", "\n  handlers {\n  }\n  net {\n", 1)
         opening = f"\n  {section} {{\n"
+        if not re.search(rf"\b{section}\b", uncommented):  # The last brace closes the resource.
+            head, brace, tail = text.rpartition("\n}")
+            text = f"{head}{opening}  }}{brace}{tail}"
         if text.count(opening) != 1:
             return None
         text = text.replace(opening, f"{opening}    {line}\n")

@@ -19,6 +19,7 @@ from tests.support.messages import has_message
 
 pytestmark = proves("A27")
 
+SOFTDOG = "Software Watchdog"
 REQUIRED = WatchdogConfig("required", Path(os.devnull))
 """The device only has to be a character device. It is never opened."""
 
@@ -32,7 +33,7 @@ class Machine:
         self.first.identity = INTEL_TCO
         self.register("watchdog0", INTEL_TCO)
 
-    def register(self, name: str, identity: str = softdog.IDENTITY) -> None:
+    def register(self, name: str, identity: str = SOFTDOG) -> None:
         (self.sysfs / name).mkdir(exist_ok=True)
         (self.sysfs / name / "identity").write_text(f"{identity}\n")
 
@@ -86,7 +87,7 @@ def test_softdog_resets_within_the_reported_timeout_of_the_last_grant(machine: M
 
 
 def test_softdog_as_the_configured_device_is_opened_once(machine: Machine) -> None:
-    machine.first.identity = softdog.IDENTITY
+    machine.first.identity = SOFTDOG
     machine.register("watchdog0")
     manager = machine.start_guard()
     assert (manager.name, manager.softdog_descriptor) == ("null 10s", None)

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Any
 
 from hasys.config import WatchdogConfig
-from hasys.guard import softdog, undelivered_reports
+from hasys.guard import undelivered_reports
 from hasys.guard.address_filter import AddressFilter, FilterError, FilterStats
 from hasys.guard.core import Guard
 from hasys.guard.event_loop import EventLoop
@@ -326,7 +326,7 @@ class FakeWatchdog:
     FD = 7
 
     def __init__(self, clock: Callable[[], float], *, present: bool = True, stoppable: bool = True) -> None:
-        self.timeout, self.stoppable, self.identity = 60.0, stoppable, softdog.IDENTITY
+        self.timeout, self.stoppable, self.identity = 60.0, stoppable, "Software Watchdog"
         self.clock = clock
         self.present, self.armed = present, False
         self.opened, self.supervisor_has_fd = False, False
