@@ -7,8 +7,10 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from hasys.api.schema import kinds
+from hasys.api.schema.post_lease_stop_time import max_hazard
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.lost_node_hazard import Hazard
 from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import NodeState, Phase
 from hasys.observation.explanations import explain_fault, explain_gateway_wait, round_seconds
@@ -64,7 +66,7 @@ class ObservedGroups:
             if not any(entry.name in self._responding for entry in group.spec.nodes):  # No recovery can start it.
                 view.nodes.update({entry.name: NodeState.LOST for entry in group.spec.nodes})
         else:
-            _prepend_reason(view, explain_gateway_wait(node, name, self._guard))
+            _prepend_reason(view, explain_gateway_wait(node, name, self._guard), self._explain_hazard(name))
         if is_permitted and (peer_fault := self._guard.get("peer_fault")):  # It does not impair the group here.
             _prepend_reason(view, peer_fault)
         if fault := explain_fault(node, name, self._guard, is_here=is_permitted) if seconds is None else "":
@@ -72,6 +74,20 @@ class ObservedGroups:
             _prepend_reason(view, fault)
         if kind := self._classify(view, is_frozen=bool(plan.get("frozen"))):
             view.typed_reason.CopyFrom(pb.TypedReason(kind=kind, nodes=[node]))
+
+    def _explain_hazard(self, name: str) -> str:
+        """Return why the group is not taken over from a lost virtual machine, or ""."""
+        group, members = self._machine.group(name), self._machine.members_of(name).values()
+        holder = group.status.assignment.node if group is not None else ""
+        hazard = max_hazard(filter(None, map(kinds.unwrap_resource, members)))
+        if hazard is not Hazard.PAUSE or not holder or holder in self._responding:
+            return ""
+        return msg(
+            "observation.maybe_paused",
+            "{node} may only be paused, and would then destroy the unreserved disk; power it off before "
+            "'hasys recover'",
+            node=holder,
+        )
 
     def _classify(self, view: api.GroupView, *, is_frozen: bool) -> str:
         gateway = self._guard.get("gateway") or {}

@@ -23,8 +23,9 @@ SECONDS = 90
 TAKEOVER_SECONDS = 30
 """More than a failover needs after a loss, including the time for an unmount."""
 BECOME_GUEST = """
-cp -a /sys/class /run/class && rm -rf /run/class/dmi && mkdir -p /run/class/dmi/id
-echo 'VMware, Inc.' >/run/class/dmi/id/sys_vendor && mount --bind /run/class /sys/class
+mkdir -p /run/class/dmi/id; echo 'VMware, Inc.' >/run/class/dmi/id/sys_vendor
+for name in $(ls /sys/class | grep -vx dmi); do mount --mkdir --bind "/sys/class/$name" "/run/class/$name"; done
+mount --rbind /run/class /sys/class
 """
 
 
@@ -44,10 +45,8 @@ def guests(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Clu
         disk = TwoKernelDisk(lab.record.data / "disk.img", machines)
         lab.on_close(disk.close)
         for machine in machines:
-            (tmp_path / machine.name).mkdir()
-            machine.run("mount", "--bind", str(tmp_path / machine.name), "/srv")
             machine.run("sh", "-ec", BECOME_GUEST)
-        cluster.apply(group_manifest() + disk_manifest(disk.device, "/srv/data"))
+        cluster.apply(group_manifest() + disk_manifest(disk.device, str(lab.record.data / "mount")))
         yield cluster, disk
 
 
@@ -72,5 +71,15 @@ def test_standby_mounts_only_after_a_confirmation(guests: tuple[Cluster, TwoKern
         cluster.wait(lambda status: group_of(status, "web")["phase"] == "Blocked", SECONDS, "the group to wait")
     pause(TAKEOVER_SECONDS)
     assert disk.users() == ()
+    code = "placement.lost_with_hazard" if cluster.witness else "observation.maybe_paused"
+    assert has_message(cluster.on_node("n1", "status", "-o", "json").stdout, code, node="n2")
     cluster.machine("n1").run(*cluster.command("recover", "--yes"), timeout=SECONDS)
     until(lambda: disk.users() == ("n1",), SECONDS, "the mount")
+
+    if cluster.witness:  # A new leader, which has never heard from n2, starts the group again on its last holder.
+        cluster.wait_running("web", "n1", SECONDS)
+        for name in ("n1", "w"):
+            cluster.lab.power_off(name)
+        for name in ("n1", "w"):
+            cluster.lab.power_on(name)
+        until(lambda: disk.users() == ("n1",), SECONDS, "the mount after a cold start")

@@ -8,12 +8,14 @@ from typing import Any
 import pytest
 
 from hasys.api.schema.service_state import needs_recovery
+from hasys.observation.groups import ObservedGroups
 from hasys.observation.reader import NodeObservation
 from hasys.observation.status import add_observation
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.support.cli.status_output import format_status
+from tests.support.messages import has_message
 
 HELD = {"groups": [{"group": "web", "permitted": True, "planned": [2, 1]}]}
 TAKEOVER = {**HELD, "oaths": [{"group": "web", "epoch": 2, "byPolicy": True}]}
@@ -55,6 +57,21 @@ def observe(
     status.nodes.add(name="n2", state="Lost")
     add_observation(status, NodeObservation("n1", guard, agent, serving, frozenset(["web"] * is_failed)))
     return status
+
+
+@pytest.mark.parametrize("is_unreserved", [False, True])
+def test_survivor_says_why_it_leaves_an_unreserved_disk_alone(is_unreserved: bool) -> None:
+    agent, nodes = store_pb2.Observation(), [{"name": "n1"}, {"name": "n2"}]
+    agent.objects.add(
+        group={"metadata": {"name": "web"}, "spec": {"nodes": nodes}, "status": {"assignment": {"node": "n2"}}}
+    )
+    agent.objects.add(
+        shared_disk={"metadata": {"name": "data", "group": "web"}, "status": {"unreserved_in_guest": is_unreserved}}
+    )
+    guard: Any = {"groups": [], "tokens": {}, "armed": True, "agent": {"connected": True}}
+    view = api.GroupView(name="web", phase="Blocked")
+    ObservedGroups(NodeObservation("n1", guard, agent, {}, frozenset()), ()).update(view)
+    assert has_message(view.reason, "observation.maybe_paused", node="n2") == is_unreserved
 
 
 def test_survivor_shows_the_failover_its_monitors_and_its_figures() -> None:
