@@ -676,7 +676,7 @@ def attempt(name: str, *, lost: Step | None = None, is_answered: bool = False, b
         cluster.is_broken = lambda node, command: False
         # Nothing can replace the start itself. test_handback.py makes its parts fail.
         is_start = broken.startswith(holder[0]) and (broken.endswith("hand-back") or "systemctl start" in broken)
-        if is_start and (remedies := cluster.settle().remedies):
+        if is_start and (remedies := cluster.list_remedies()):
             assert remedies[0] in error, story
             run(cluster, unprotect if "unprotect" in remedies[0] else partial(resolve_interrupted, group=GROUP))
         assert cluster.find_service() == holder, story

@@ -137,8 +137,11 @@ class ProtectionCluster:
             self._find_in_group(UNIT),
             directories.writer,
             tuple(sorted(directories.members)),
-            tuple(record.remedy for record in self.machine.cluster().status.unfinished_commands),
+            self.list_remedies(),
         )
+
+    def list_remedies(self) -> tuple[str, ...]:
+        return tuple(record.remedy for record in self.machine.cluster().status.unfinished_commands)
 
     def find_worker(self) -> list[str]:
         """Return who runs the second service, and where."""

@@ -21,7 +21,7 @@ REDIS = "redis-cli --no-auth-warning -a example"
 FILES = "md5sum /etc/redis/redis.conf /etc/mosquitto/mosquitto.conf"
 FAIL_IN_GROUP = r"""
 mkdir -p /etc/systemd/system/redis-server.service.d
-printf '[Service]\nExecStartPre=/usr/bin/test ! -e /run/systemd/system/%%n.d/zzz-hasys.conf\n' \
+printf '[Unit]\nAssertPathExists=!/run/systemd/system/%%n.d/zzz-hasys.conf\n' \
   >/etc/systemd/system/redis-server.service.d/fail.conf
 systemctl daemon-reload
 """
