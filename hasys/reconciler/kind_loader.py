@@ -18,7 +18,7 @@ from anyio import to_thread
 
 import hasys
 from hasys.api.schema.adoption_records import Step
-from hasys.api.schema.kinds import RESOURCES, ref_of
+from hasys.api.schema.kinds import RESOURCES, Resource, ref_of
 from hasys.api.schema.node_steps.backup_steps import SERVICE as BACKUPS
 from hasys.model.adoption import AdoptionPhase
 from hasys.reconciler import kinds
@@ -61,7 +61,9 @@ _Change = tuple[pb.Object, bool]
 DRILLS: Hook[type[Drills]] = Hook("hasys.features.drills.agent:DrillService")
 RUN_ADOPTION_STEP: Hook[Callable[[str, AdoptionPhase, Step], None]] = Hook("hasys.features.migration.agent:run_step")
 WIRE_RELEASES: Hook[_Wire] = Hook("hasys.features.protect.agent.supplier:wire")
-WIRE_DATA_RISKS: Hook[Callable[[Components], None]] = Hook("hasys.features.protect.agent.risk_watch:wire")
+WIRE_DATA_RISKS: Hook[Callable[[Components, Callable[[str], Sequence[Resource]]], None]] = Hook(
+    "hasys.features.protect.agent.risk_watch:wire"
+)
 WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.features.backups.agent.wiring:wire")
 WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.features.backups.agent.restores.service:wire")
 

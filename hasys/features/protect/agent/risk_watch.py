@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 import sys
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 import anyio
 
+from hasys.api.schema.kinds import Resource
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.node_steps.replies import REPLY_FILE_VARIABLE, read_reply
 from hasys.config import CONFIG_VARIABLE
@@ -25,6 +27,8 @@ POLL_SECONDS = 15.0
 RISKY_SECONDS, SAFE_SECONDS = 300.0, 3600.0
 """The pause after a check that has found a risk, and after one that has found none."""
 TIMEOUT_SECONDS = 300.0
+ListUnits = Callable[[str], Sequence[Resource]]
+"""Returns those resources of a group that are units."""
 
 
 @dataclass(slots=True)
@@ -38,8 +42,8 @@ class _Checked:
 class RiskWatch:
     """Checks each running group in a child process, because the check reads the files of its services."""
 
-    def __init__(self, agent: Components) -> None:
-        self._agent = agent
+    def __init__(self, agent: Components, list_units: ListUnits) -> None:
+        self._agent, self._list_units = agent, list_units
         self._groups: dict[str, _Checked] = {}
 
     def describe(self, unit: str) -> str:
@@ -60,9 +64,9 @@ class RiskWatch:
 
     def _identify_start(self, name: str) -> object:
         """Return None unless the group has units, and all of them run here."""
-        units = [item for item in self._agent.cache.resources(name).values() if isinstance(item, pb.SystemdUnit)]
+        units = self._list_units(name)
         if all((unit.status.node, unit.status.state) == (self._agent.node, "Running") for unit in units):
-            return [(unit.spec.unit, unit.status.epoch, unit.status.restarts) for unit in units] or None
+            return [(unit.metadata.name, unit.status.epoch, unit.status.restarts) for unit in units] or None
         return None
 
     async def _check(self, name: str, item: _Checked) -> None:
@@ -84,7 +88,7 @@ class RiskWatch:
         return read_reply(call.step, pb.RunResult(reply=read_or_empty(file).decode()))
 
 
-def wire(agent: Components) -> None:
-    watch = RiskWatch(agent)
+def wire(agent: Components, list_units: ListUnits) -> None:
+    watch = RiskWatch(agent, list_units)
     agent.services[DATA_RISKS] = watch.describe
     agent.start(watch)

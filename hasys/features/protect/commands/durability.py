@@ -18,6 +18,7 @@ from hasys.model.errors import Refused
 from hasys.node.config_discovery import load_local_config
 from hasys.node.programs import show_unit
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings.layout import added_units, layout_of
 from hasys.workflows.installation.modules import InstallPlan
 
 ChangeSettings = Callable[[], AbstractContextManager[None]]
@@ -41,7 +42,7 @@ def plan_module_settings(
         is_local = os.geteuid() == 0 and load_local_config().name == plan.nodes[0]
     if not is_local:
         return nullcontext
-    units = filter(None, (plan.values.get("unit"), *(obj.systemd_unit.spec.unit for obj in objects)))
+    units = filter(None, (plan.values.get("unit"), *added_units({}, layout_of(objects))))
     risks = _find_risks(units, objects, is_streaming=plan.values.get("data") == "copies")
     return _announce((risk for risk in risks if risk.loses_data), report, keeps_settings=keeps_settings)
 

@@ -51,6 +51,7 @@ from hasys.reconciler.cluster import persistent_object_cache
 from hasys.util import commands
 from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_settings.layout import added_units, layout_of
 
 QUERY_TIMEOUT_SECONDS = 15.0
 MAX_NAMES = 3
@@ -137,7 +138,7 @@ def find_unit_risks(
 def describe_data_risks(config: NodeConfig, group: str) -> dict[str, str]:
     """Return the text for the status of each of a group's units that can lose data, according to the agent's cache."""
     members = [obj for obj in persistent_object_cache.read_objects(config) if ref_of(obj).group == group]
-    units = {unit: show_unit(unit) for obj in members if (unit := obj.systemd_unit.spec.unit)}
+    units = {unit: show_unit(unit) for unit in added_units({}, layout_of(members))}
     problems: dict[str, list[str]] = {}
     for unit, risk in find_unit_risks(units, members):
         if risk.loses_data and risk.problem not in problems.get(unit, ()):

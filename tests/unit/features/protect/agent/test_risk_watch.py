@@ -27,9 +27,9 @@ async def test_risk_is_shown_for_as_long_as_it_exists(monkeypatch: pytest.Monkey
         return watch.describe(UNIT), len(replies)
 
     unit = pb.SystemdUnit(spec={"unit": UNIT}, status={"node": "n2", "state": "Running"})
-    agent: Any = SimpleNamespace(node="n1", cache=SimpleNamespace(groups=["cache"], resources=lambda _: {"a": unit}))
+    agent: Any = SimpleNamespace(node="n1", cache=SimpleNamespace(groups=["cache"]))
     replies: list[dict[str, str] | Refused] = [{UNIT: "no journal"}, Refused("timeout"), {}, {UNIT: "again"}]
-    monkeypatch.setattr(watch := RiskWatch(agent), "_find_risks", find_risks)
+    monkeypatch.setattr(watch := RiskWatch(agent, lambda _: [unit]), "_find_risks", find_risks)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(watch.run)
         assert await after(SAFE_SECONDS) == ("", 4)
