@@ -695,6 +695,7 @@ def list_faults() -> Iterator[Any]:
             yield pytest.param(name, fault, marks=[] if is_fast else [pytest.mark.deep])
 
 
+@pytest.mark.timeout(600)  # It runs the procedure once for each step.
 @pytest.mark.parametrize(("name", "fault"), list(list_faults()))
 def test_service_runs_once_and_with_its_data_whichever_step_fails(name: str, fault: str) -> None:
     """The steps are those of a run without a fault, so a new step is covered by itself."""
