@@ -199,6 +199,7 @@ def _take_snapshot(world: World, names: Sequence[str], *, moves: bool, seconds: 
     actives = {workload.name: world.active(workload.name) for workload in world.workloads}
     with processes.stunned(*_machines(world, names)):
         _volatile_machine(world, names[0]).take_snapshot()
+    world.unreportable.update(actives)  # As after any stun, the manager cannot see writes that were only delayed.
     for group, active in actives.items():
         # The pause may have caused a failover, and the roles must stay as they are named.
         for node in (other_node(active), active) if moves else (active,):

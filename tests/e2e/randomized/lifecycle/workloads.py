@@ -420,5 +420,6 @@ VARIANTS: dict[str, type[Workload]] = {"write-back": WriteBackDirectory, Cache.n
 
 def is_supported(workload: str, topology: Topology, *, in_episodes: bool = False) -> bool:
     """Return False for the workloads that need a third vote or, in the steps, a tiebreaker if the topology has none."""
-    needs = {Promotable.name: topology.witness, PostgreSQL.name: topology.tiebreaker or in_episodes}
+    is_safe_pair = in_episodes and topology.name != "alone-allowed"  # That policy refuses PostgreSQL.
+    needs = {Promotable.name: topology.witness, PostgreSQL.name: topology.tiebreaker or is_safe_pair}
     return bool(needs.get(workload, True))
