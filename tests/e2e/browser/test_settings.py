@@ -94,7 +94,7 @@ def test_edit_outlasts_a_visit_to_the_flow_and_never_undoes_a_later_change(page:
     page.get_by_label("Display name").fill("Customers")
     page.get_by_role("link", name="Resource flow").click()
     expect(page.locator("[data-id=crm-app]")).to_be_visible()
-    expect(page.get_by_text("1 unsaved change")).to_be_visible()
+    expect(page.get_by_text("One unsaved change")).to_be_visible()
     cluster.apply(sleeper_manifest("crm", "2000"))
     page.go_back()
     expect(page.get_by_label("Display name")).to_have_value("Customers")
