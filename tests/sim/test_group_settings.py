@@ -267,6 +267,8 @@ def test_apply_succeeds_if_it_cannot_save_the_earlier_manifest(cluster: Simulate
 
 
 def test_apply_warns_before_it_drops_the_record_of_protect(cluster: SimulatedCluster) -> None:
+    with cluster.editing(Ref("Group", "", "db")) as group:
+        group.spec.failover.stop_timeout.FromSeconds(300)
     policy = "Group", "name: db", "nodes: [{name: n1}, {name: n2}], failover: {mode: Manual}"
     (warning,) = json.loads(apply(cluster, *policy, "--dry-run -o json"))["warnings"]
     assert all(name in warning for name in ("displayName=Shop", "module.name=mariadb", "failover.stopTimeout="))

@@ -30,6 +30,10 @@ class ForegroundService(Service):
         self._command = build_command(run, paths)
         self._signal = spec_defaults.text(run, "stop_signal")
         self._stop_timeout = duration_field_seconds(run, "stop_timeout")
+        self._launch_settings = objects_pb2.Run()
+        """The settings that a running process cannot follow."""
+        self._launch_settings.CopyFrom(run)
+        self._launch_settings.ClearField("stop_timeout")
         self._process: Process | None = None
         self._log_offset = 0
         """The size of the log in bytes when the process was started."""
@@ -40,6 +44,9 @@ class ForegroundService(Service):
 
     async def adopt(self) -> bool:
         return self._attach_to_last_process() and self.paths.is_record_current(self.paths.load_record())
+
+    def can_take_over(self, previous: Service) -> bool:
+        return isinstance(previous, ForegroundService) and previous._launch_settings == self._launch_settings
 
     def take_over(self, previous: Service) -> None:
         super().take_over(previous)

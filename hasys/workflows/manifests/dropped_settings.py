@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from hasys.api.schema import field_paths
 from hasys.api.schema.group_backups import with_stored_settings
 from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import msg
 from hasys.model.service_protection import BOOT_UNITS_LABEL
 from hasys.v1 import objects_pb2 as pb
@@ -34,7 +35,7 @@ def find_dropped_settings(objects: Iterable[pb.Object], stored: Mapping[Ref, pb.
             change
             for change in field_paths.list_changes(old, with_stored_settings(obj, old))
             if (change.key.startswith(_WATCHED_KEYS) and not change.new)
-            or (change.key == _STOP_TIMEOUT and not obj.group.spec.failover.HasField("stop_timeout"))
+            or (change.key == _STOP_TIMEOUT and _shortens_stop_by_omission(obj.group, old.group))
         ]
         # An answer can be a secret.
         names = ("module.answers" if c.key.startswith("module.answers.") else f"{c.key}={c.old}" for c in dropped)
@@ -52,3 +53,8 @@ def find_dropped_settings(objects: Iterable[pb.Object], stored: Mapping[Ref, pb.
                 )
             )
     return result
+
+
+def _shortens_stop_by_omission(group: pb.Group, stored: pb.Group) -> bool:
+    new, old = (duration_field_seconds(each.spec.failover, "stop_timeout") for each in (group, stored))
+    return new < old and not group.spec.failover.HasField("stop_timeout")

@@ -110,12 +110,13 @@ async def test_program_is_gracefully_replaced_when_spec_changes(harness: Applica
         await until(lambda: second.output_file() == "first\nbye\nsecond\n")
 
 
-async def test_changed_restart_limits_do_not_interrupt_program(harness: ApplicationHarness) -> None:
+async def test_changed_limits_do_not_interrupt_program(harness: ApplicationHarness) -> None:
     first = harness.new_agent(harness.shell_spec("exec sleep 60"))
     async with first.running():
         pid = first.pid
     changed = harness.shell_spec("exec sleep 60")
     changed.restart.retries = 9
+    changed.run.stop_timeout.FromSeconds(77)
     second = harness.new_agent(changed)
     assert second.driver.can_take_over(first.driver)
     second.driver.take_over(first.driver)
