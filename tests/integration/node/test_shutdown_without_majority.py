@@ -65,7 +65,7 @@ def shutdown_time(
     [
         pytest.param(False, 0.0, 5.0, id="ends soon once the majority is gone"),
         pytest.param(False, 35.0, 40.0, id="waits until the groups have stopped in order"),
-        pytest.param(True, 1.0, 70.0, id="waits for the stop timeout while there is a majority"),
+        pytest.param(True, 1.0, 130.0, id="waits for the stop timeout while there is a majority"),
     ],
 )
 def test_shutdown_waits_for_drain_only_while_it_has_majority_or_stops_groups(

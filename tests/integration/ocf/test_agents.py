@@ -188,7 +188,7 @@ def test_resource_that_the_guard_cannot_stop_warns_about_each_node_without_fenci
 
 def test_apply_suggests_a_virtual_ip_and_a_longer_stop_timeout() -> None:
     address = resource("IPaddr2")
-    address.spec.timeouts.stop.FromSeconds(61)
+    address.spec.timeouts.stop.FromSeconds(121)
     first, second = find_manifest_warnings([wrap(GROUP), wrap(address)])
     assert ("VirtualIP" in first, "failover.stopTimeout" in second) == (True, True)
 
