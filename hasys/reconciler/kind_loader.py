@@ -38,7 +38,8 @@ LATE_PACKAGES = (
     "features.drills.agent", "features.drills.sandbox",
     "features.protect.agent",
     "features.migration.adoption", "features.migration.agent", "features.migration.importing",
-    "features.backups.agent", "features.backups.mariadb", "features.backups.restic", "features.backups.restore",
+    "features.backups.agent", "features.backups.database_location", "features.backups.mariadb",
+    "features.backups.restic", "features.backups.restore",
 )  # fmt: skip
 """The packages from which the agent imports modules after its start."""
 _EARLY_MODULES = (
