@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
 from hasys.api.schema.node_steps.formats import JSON_VALUE, ReplyFormat, plain_words
@@ -71,7 +71,7 @@ def copied_holds(groups: tuple[str, ...]) -> Findings:
 
 
 @step("node service find-data-risks")
-def find_data_risks(group: str) -> dict[str, str]:
+def find_data_risks(group: str) -> Mapping[str, Findings]:
     """Describe, for each running unit of a group, the settings with which it can lose acknowledged data."""
 
 

@@ -13,6 +13,7 @@ from hasys.api.schema.kinds import Resource
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.node_steps.replies import REPLY_FILE_VARIABLE, read_reply
 from hasys.config import CONFIG_VARIABLE
+from hasys.model.coded_messages import join_texts
 from hasys.model.errors import HasysError
 from hasys.reconciler.components import Components
 from hasys.resources.kind_registration import DATA_RISKS
@@ -85,7 +86,8 @@ class RiskWatch:
         file.unlink(missing_ok=True)
         argv, environment = (sys.executable, "-P", "-m", *call.command), untranslated_environment() | variables
         await async_commands.run(argv, timeout=TIMEOUT_SECONDS, environment=environment, cwd="/")
-        return read_reply(call.step, pb.RunResult(reply=read_or_empty(file).decode()))
+        reply = read_reply(call.step, pb.RunResult(reply=read_or_empty(file).decode()))
+        return {unit: join_texts("; ", findings.warnings) for unit, findings in reply.items()}
 
 
 def wire(agent: Components, list_units: ListUnits) -> None:

@@ -42,8 +42,9 @@ from hasys.features.protect.steps.services.processes import (
     list_unit_processes,
 )
 from hasys.linux import procfs
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import msg
 from hasys.model.directory_exclusions import ExclusionRules, parse_exclusions
+from hasys.model.service_protection import Findings
 from hasys.model.unit_status import UnitStatus
 from hasys.node.address import list_local_addresses
 from hasys.node.programs import show_unit
@@ -135,7 +136,7 @@ def find_unit_risks(
             yield unit, risk
 
 
-def describe_data_risks(config: NodeConfig, group: str) -> dict[str, str]:
+def describe_data_risks(config: NodeConfig, group: str) -> Mapping[str, Findings]:
     """Return the text for the status of each of a group's units that can lose data, according to the agent's cache."""
     members = [obj for obj in persistent_object_cache.read_objects(config) if ref_of(obj).group == group]
     units = {unit: show_unit(unit) for unit in added_units({}, layout_of(members))}
@@ -144,7 +145,7 @@ def describe_data_risks(config: NodeConfig, group: str) -> dict[str, str]:
         if risk.loses_data and risk.problem not in problems.get(unit, ()):
             problems.setdefault(unit, []).append(risk.problem)
     advice = msg("risk.see_doctor", "for the fix, run 'hasys doctor' on {node}", node=config.name)
-    return {unit: join_texts("; ", (*lines[:MAX_NAMES], advice)) for unit, lines in problems.items()}
+    return {unit: Findings(warnings=(*lines[:MAX_NAMES], advice)) for unit, lines in problems.items()}
 
 
 def _check_servers(unit: str, status: UnitStatus, facts: ProcessFacts, *, is_streaming: bool) -> Iterator[Risk]:

@@ -8,8 +8,11 @@ from typing import Any
 import anyio
 import pytest
 
+from hasys.api.schema.node_steps.replies import read_reply, write_reply
+from hasys.api.schema.node_steps.service_steps import find_data_risks
 from hasys.features.protect.agent.risk_watch import POLL_SECONDS, RISKY_SECONDS, SAFE_SECONDS, RiskWatch
 from hasys.model.errors import Refused
+from hasys.model.service_protection import Findings
 from hasys.v1 import objects_pb2 as pb
 
 UNIT = "redis.service"
@@ -43,3 +46,9 @@ async def test_risk_is_shown_for_as_long_as_it_exists(monkeypatch: pytest.Monkey
         unit.status.state = "Stopped"
         assert await after(0) == ("", 0)
         tasks.cancel_scope.cancel()
+
+
+def test_reply_of_the_child_can_be_read() -> None:
+    risks = {UNIT: Findings(warnings=("no journal",))}
+    reply = write_reply(find_data_risks, risks, as_answer=True)
+    assert read_reply(find_data_risks, pb.RunResult(reply=reply)) == risks
