@@ -7,6 +7,7 @@ import errno
 import fcntl
 import os
 import platform
+import stat
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -257,6 +258,18 @@ def set_flags(fd: int, on: int = 0, off: int = 0) -> bool:
     if wanted != current:
         fcntl.ioctl(fd, _SET_FLAGS, wanted.to_bytes(8, sys.byteorder))
     return wanted != current
+
+
+def is_immutable(path: str) -> bool:
+    """Return whether a regular file or a directory has the flag of ``chattr +i`` or ``chattr +a``."""
+    with suppress(OSError):
+        if stat.S_IFMT(os.lstat(path).st_mode) in (stat.S_IFREG, stat.S_IFDIR):  # Opening a device can have effects.
+            fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW | os.O_CLOEXEC)
+            try:
+                return bool(get_flags(fd) & _IMMUTABLE_FLAGS)
+            finally:
+                os.close(fd)
+    return False
 
 
 def clear_immutable(fd: int) -> bool:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from hasys.api.schema.string_formats import check_directory
 from hasys.comparison.machine import Machine
+from hasys.directories.fs.syscalls import is_immutable
 from hasys.directories.storage.standby_read_only_mount import file_system_type, is_write_protected
 from hasys.features.protect.steps.services import host_name, obstacles, processes, skipped_units
 from hasys.features.protect.steps.services.application_paths import HOMES, join_neighbors, select_for_application
@@ -63,7 +64,8 @@ from hasys.util import systemd
 from hasys.util.files import MAX_TEXT_BYTES, read_or_empty
 
 MAX_SCANNED_FILES = 20_000
-"""The number of files in each directory whose owners are examined."""
+"""The number of files in each directory whose owners and flags are examined."""
+MAX_NAMED_FILES = 10
 MAX_TIMEOUT_SECONDS = 1800
 """The limit for the timeouts that are taken from a unit, which may have none."""
 POSTGRESQL_STOP_SECONDS = 90
@@ -206,6 +208,7 @@ def inspect_units(
     files = [file for file in files if not sets_password(file.content)]
     local_files = selection.files - {file.path for file in files}
     contents = [path for directory in sorted(selection.directories) for path in _list_contents(directory)]
+    warnings += _describe_cleared_flags(contents, selection.excluded)
     # The users of a container only happen to have the IDs of users of this machine.
     mounted = [
         path for part, item in zip(parts, services, strict=True) if part.runs_in for path in item.selection.directories
@@ -319,15 +322,33 @@ def inspect_paths(paths: Collection[str], node: str, skipped: Collection[str] = 
                 path=private[0],
             )
         )
-    uids, gids = _find_owners((*files, *(path for directory in directories for path in _list_contents(directory))))
+    contents = [path for directory in directories for path in _list_contents(directory)]
+    uids, gids = _find_owners((*files, *contents))
     excluded = tuple(path for path in skipped if is_within(path, directories))
     # Each node keeps the keys with which its users log in.
     excluded += ("/home/*/.ssh",) if "/home" in directories else ()
     excluded += tuple(sorted({f"{user.pw_dir}/.ssh" for user in pwd.getpwall() if user.pw_dir in directories}))
     needed = Prerequisites(node, "", users=_find_users(uids), groups=_find_groups(gids), directories=directories)
     return ServiceProfile(
-        "", needed, data_directories=directories, excluded=excluded, files=tuple(filter(None, files.values()))
+        "",
+        needed,
+        data_directories=directories,
+        excluded=excluded,
+        files=tuple(filter(None, files.values())),
+        findings=Findings(warnings=tuple(_describe_cleared_flags(contents, excluded))),
     )
+
+
+def _describe_cleared_flags(contents: Iterable[str], excluded: Collection[str]) -> Iterator[str]:
+    """Name the files that lose their protection, because a replica could not apply changes to them."""
+    if paths := sorted(path for path in contents if is_immutable(path) and not is_within(path, excluded)):
+        more = f" (+{len(paths) - MAX_NAMED_FILES})" if len(paths) > MAX_NAMED_FILES else ""
+        yield msg(
+            "protect.flags_cleared",
+            "replication removes the protection of chattr +i or +a from {paths}; to keep it, move those files out of "
+            "the replicated directories first",
+            paths=", ".join(os.fsencode(path).decode(errors="replace") for path in paths[:MAX_NAMED_FILES]) + more,
+        )
 
 
 def _select_paths(
