@@ -30,7 +30,7 @@ from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
 from hasys.model.adoption import GroupAdoption
-from hasys.model.coded_messages import msg, node_text, restore_codes
+from hasys.model.coded_messages import CodedText, msg, node_text, restore_codes
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
@@ -155,8 +155,23 @@ def _rules_of(rules: pb.GroupPlacement) -> model.PlacementRules:
 
 def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseReplica]:
     return {
-        node: model.DatabaseReplica(status.state, restore_codes(status.message, status.codes), _history_of(status))
+        node: model.DatabaseReplica(
+            status.state,
+            restore_codes(status.message, status.codes),
+            _history_of(status),
+            tuple(slot.name for slot in status.postgresql.slots if slot.type == "logical" and not slot.problem),
+            _slot_problems_of(status),
+        )
         for node, status in database.status.copies.items()
+    }
+
+
+def _slot_problems_of(status: pb.CopyStatus) -> dict[str, str]:
+    problems = {slot.name: restore_codes(slot.problem, slot.codes) for slot in status.postgresql.slots}
+    return {
+        name: text
+        for name, text in problems.items()
+        if not (isinstance(text, CodedText) and text.code == "postgresql.slot_not_copied")
     }
 
 

@@ -243,6 +243,10 @@ class DatabaseReplica:
     message: str = ""
     history: DatabaseHistory | None = None
     """The node reports this only while the record names no primary."""
+    logical_slots: tuple[str, ...] = ()
+    """For the primary, its usable logical replication slots."""
+    slot_problems: Mapping[str, str] = field(default_factory=dict)
+    """Why the node has no usable copy of each slot, or "" if it has one. A slot that it is about to copy is absent."""
 
 
 @value_class

@@ -56,7 +56,10 @@ def is_replaceable(group: Group, node: Node, view: ClusterView, *, has_crashed: 
     released = {**node.seen.released, group.name: assignment.epoch}
     fenced = view.with_node(replace(node, seen=replace(node.seen, released=released)))
     successor = node_selection.select_node(group, fenced, without=[node.name])
-    return successor is not None and not node_selection.find_planned_move_problem(successor, group, fenced)
+    return successor is not None and not (
+        node_selection.find_preflight_problem(successor, group, fenced)
+        or node_selection.explain_collateral_stop(successor, group, fenced)
+    )
 
 
 def _needs_agent_to_move(group: Group, view: ClusterView, has_crashed: bool) -> bool:

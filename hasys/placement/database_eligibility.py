@@ -6,9 +6,11 @@ members are reachable. An asynchronous standby may lack commits, so it takes ove
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.database_replica_record import DatabaseHistory, ReplicaRecord
+from hasys.model.database_replica_record import SLOT_NOT_COPIED, DatabaseHistory, ReplicaRecord
 from hasys.model.placement_records import Phase, describe_in_sync
 from hasys.placement.node_conditions import condition_of
 from hasys.placement.unseen_writes import explain_unseen_writes
@@ -30,6 +32,28 @@ def is_asynchronous_standby(node: str, group: Group) -> bool:
     """Return whether the node may take over although one of its replicas can lack acknowledged commits."""
     records = (record for name, record in group.record.copies.items() if name not in group.forgotten)
     return any(node in record.standbys and not record.acknowledgements for record in records)
+
+
+def find_uncopied_slots(node: str, group: Group) -> dict[str, str]:
+    """Return the logical slots of the group's running primaries that the node has no usable copy of, with the cause."""
+    uncopied: dict[str, str] = {}
+    for replicas in group.replicas.values():
+        primary = replicas.get(group.assignment.node)
+        if primary is not None and primary.state == "Primary":
+            problems = replicas[node].slot_problems if node in replicas else {}
+            uncopied |= {
+                slot: cause for slot in primary.logical_slots if (cause := problems.get(slot, SLOT_NOT_COPIED))
+            }
+    return uncopied
+
+
+def assume_slots_copied(group: Group) -> Group:
+    """Return the group as it would be once its standbys have made the copies of slots that nothing prevents."""
+    replicas = {}
+    for name, reports in group.replicas.items():
+        copies = {slot: "" for report in reports.values() for slot in report.logical_slots}
+        replicas[name] = {node: replace(r, slot_problems={**copies, **r.slot_problems}) for node, r in reports.items()}
+    return replace(group, replicas=replicas)
 
 
 def can_prepare(group: Group, view: ClusterView) -> bool:

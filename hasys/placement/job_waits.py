@@ -11,7 +11,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
 from hasys.model.scheduled_jobs import DEFAULT_WAIT_SECONDS
 from hasys.model.timing import format_seconds
-from hasys.placement import group_rules, pre_switchover_sync, scheduled_operations
+from hasys.placement import group_rules, node_selection, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
 
 
@@ -53,7 +53,7 @@ def _list_awaited(group: Group, op: Operation) -> list[str]:
 def _is_serving(builder: DecisionBuilder, group: Group) -> bool:
     """A job must never delay a move that could end an outage."""
     is_running = group.phase is Phase.RUNNING and group_rules.has_live_holder(group, builder.view)
-    return is_running and not pre_switchover_sync.is_holder_unfit(group, builder.view)
+    return is_running and not node_selection.is_holder_unfit(group, builder.view)
 
 
 def _is_withdrawn(builder: DecisionBuilder, op: Operation) -> bool:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.database_replica_record import SLOT_NOT_COPIED
 from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import FaultLevel
@@ -175,8 +176,9 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
     """Return the best eligible node, or None if there is none.
 
     The criteria, most important first, are that the node serves clients (for a farm), has no preflight problem, reaches
-    its gateway, has no failed monitor, has not seen the group fail, has every commit, leaves a node for the groups that
-    yield to this one, is preferred by the monitors, meets the group's preferences, and displaces no other group.
+    its gateway, has no failed monitor, has not seen the group fail, has every commit, keeps the replication slots,
+    leaves a node for the groups that yield to this one, is preferred by the monitors, meets the group's preferences,
+    and displaces no other group.
     """
     return min(eligible_nodes(group, view, without=without), key=_ranking(group, view), default=None)
 
@@ -200,6 +202,7 @@ def _ranking(group: Group, view: ClusterView, *, looks_ahead: bool = True) -> Ca
             bool(group.describe_monitor_failures(node)),
             has_failed,
             database_eligibility.is_asynchronous_standby(node, group),
+            any(cause != SLOT_NOT_COPIED for cause in find_slots_at_risk(node, group, view).values()),
             len(find_stranded_groups(node, group, view)) if looks_ahead else 0,
             not is_preferred,
             fault,
@@ -295,9 +298,61 @@ def explain_collateral_stop(node: str, group: Group, view: ClusterView) -> str:
     return ""
 
 
+def is_holder_unfit(group: Group, view: ClusterView) -> bool:
+    """Return whether the group's node has a fault, so that a promotable instance that lags is the better one."""
+    holder = view.nodes.get(group.assignment.node)
+    if holder is None or holder.seen.disk_failed or group.monitor_failures_on(holder.name):
+        return True
+    return network_fault_failover.holder_fault_requiring_move(group, view) is not None
+
+
+def find_slots_at_risk(node: str, group: Group, view: ClusterView) -> dict[str, str]:
+    """Return the logical slots that the group and its followers would lose on the node, each with the cause.
+
+    Only a group that can keep serving where it is has slots at risk, because the service matters more than a slot.
+    """
+    holder = view.nodes.get(group.assignment.node)
+    if holder is None or holder.name == node:
+        return {}
+    affected = (view.groups[name] for name in group_rules.affected_groups(group.name, view) if name in view.groups)
+    followers = (
+        other for other in affected if any(anchor.name == group.name for anchor in group_rules.anchors_of(other, view))
+    )
+    slots = {
+        slot: problem
+        for moved in (group, *followers)
+        for slot, problem in database_eligibility.find_uncopied_slots(node, moved).items()
+    }
+    if not slots or group.phase not in (Phase.RUNNING, Phase.DEGRADED) or is_holder_unfit(group, view):
+        return {}
+    must_leave = holder.record.shutdown_boot_id or condition_of(holder, view).is_lost or not holder.seen.agent_alive
+    return {} if must_leave else slots
+
+
+def explain_slot_loss(node: str, group: Group, view: ClusterView) -> str:
+    """Return which logical replication slots a planned move to the node would lose, or ""."""
+    slots = find_slots_at_risk(node, group, view)
+    if not slots:
+        return ""
+    cause = slots[min(slots)]
+    return msg(
+        "placement.slots_would_be_lost",
+        "the move would lose the logical replication slots {names} ({cause}); fix that or drop the slots, or accept "
+        "the loss with 'hasys failover {group} --force --to {node}'",
+        names=", ".join(sorted(slot for slot in slots if slots[slot] == cause)),
+        cause=cause,
+        group=group.name,
+        node=node,
+    )
+
+
 def find_planned_move_problem(node: str, group: Group, view: ClusterView) -> str:
     """Return why a group that could stay on its node should not move to this eligible node, or ""."""
-    return find_preflight_problem(node, group, view) or explain_collateral_stop(node, group, view)
+    return (
+        find_preflight_problem(node, group, view)
+        or explain_collateral_stop(node, group, view)
+        or explain_slot_loss(node, group, view)
+    )
 
 
 def select_monitor_preferred_node(group: Group, view: ClusterView) -> str | None:
@@ -358,6 +413,7 @@ def describe_ineligible_nodes(group: Group, view: ClusterView, *, without: Itera
         or find_preflight_problem(node, group, view)
         or explain_manual_only(node, group, view)
         or explain_collateral_stop(node, group, view)
+        or explain_slot_loss(node, group, view)
         for node in nodes
     }
     return join_texts("; ", (concat(node, ": ", reason) for node, reason in reasons.items() if reason)) or msg(

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 
 from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.coded_messages import join_texts, msg, program_output
+from hasys.model.database_replica_record import SLOT_NOT_COPIED
 from hasys.model.node_jobs import is_job_command
 from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import (
@@ -43,6 +44,8 @@ DRILL_COMMAND_PREFIX = "hasys drill "
 """The prefix of the command line that drills groups."""
 REPORT_GRACE_SECONDS = 30.0
 """The time after a command's timeout within which its node must report the result."""
+SLOT_WAIT_SECONDS = 30.0
+"""How long a planned move waits for a standby to copy a new replication slot."""
 
 _KEEP_PENDING = "later"
 """Returned in place of a refusal to keep the operation pending."""
@@ -119,10 +122,21 @@ def _must_defer_stop(builder: DecisionBuilder, groups: Iterable[Group]) -> bool:
     return is_running and not builder.check_deadline_or_schedule(earlier_grants_expiry(builder.view))
 
 
+def _awaits_slot_copies(builder: DecisionBuilder, op: Operation, group: Group, node: str) -> bool:
+    """Return whether the move should wait, because the node lacks only copies of slots that it is about to make."""
+    causes = set(node_selection.find_slots_at_risk(node, group, builder.view).values())
+    deadline = builder.wait_start_time(op.since) + SLOT_WAIT_SECONDS
+    return causes == {SLOT_NOT_COPIED} and not builder.check_deadline_or_schedule(deadline)
+
+
 def _begin_drain(builder: DecisionBuilder, op: Operation) -> str:
     groups = drains.groups_on_node(builder, op.node)
     if _must_defer_stop(builder, groups) or job_waits.wait(builder, op, op.node, groups):
         return _KEEP_PENDING
+    for group in groups if op.reason != "shutdown" else ():
+        target = node_selection.select_node(group, builder.view, without=[op.node])
+        if target and _awaits_slot_copies(builder, op, group, target):
+            return _KEEP_PENDING
     return drains.begin(builder, op)
 
 
@@ -266,7 +280,9 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
         )
     is_lost = assignment.node in builder.nodes and builder.get_node_condition(assignment.node).is_lost
     can_stay = group_rules.has_live_holder(group, builder.view)
-    if can_stay and (reason := node_selection.explain_collateral_stop(target, group, builder.view)):
+    if _awaits_slot_copies(builder, op, group, target):
+        return _KEEP_PENDING
+    if can_stay and (reason := node_selection.find_planned_move_problem(target, group, builder.view)):
         return msg(
             "placement.node_cannot_take",
             "{node} cannot take {group}: {reason}",

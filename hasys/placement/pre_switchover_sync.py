@@ -14,7 +14,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.placement_records import GroupRecord
 from hasys.model.promotion_record import identify_move
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS, format_seconds
-from hasys.placement import database_eligibility, network_fault_failover, node_selection, scheduled_operations
+from hasys.placement import database_eligibility, node_selection, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
 
 LIFETIME_SECONDS = 20
@@ -44,21 +44,13 @@ def move_without_loss(builder: DecisionBuilder, name: str, node: str, cause: str
         renew_destination(builder, name, node)
 
 
-def is_holder_unfit(group: Group, view: ClusterView) -> bool:
-    """Return whether the group's node has a fault, so that a promotable instance that lags is the better one."""
-    holder = view.nodes.get(group.assignment.node)
-    if holder is None or holder.seen.disk_failed or group.monitor_failures_on(holder.name):
-        return True
-    return network_fault_failover.holder_fault_requiring_move(group, view) is not None
-
-
 def _awaits_confirmation(node: str, group: Group, view: ClusterView) -> bool:
     """Return whether the group can stay until the promotable instances on ``node`` have shown that they keep up.
 
     A primary can have clients before the rest of its group has started.
     """
     serving = [each for each in group.promotions.values() if each.is_serving and each.primary == group.assignment.node]
-    if not serving or not view.confirms_moves or is_holder_unfit(group, view):
+    if not serving or not view.confirms_moves or node_selection.is_holder_unfit(group, view):
         return False
     holder = view.nodes[group.assignment.node]
     if holder.record.shutdown_boot_id or not holder.seen.agent_alive or group.find_candidate(holder.name) is None:

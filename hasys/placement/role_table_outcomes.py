@@ -264,7 +264,7 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
     must_leave = info is None or bool(info.record.shutdown_boot_id) or group.find_candidate(holder) is None
     is_drained = info is not None and info.record.drained
     find_objection = node_selection.find_planned_move_problem if is_drained else node_selection.find_preflight_problem
-    if group.promotions and pre_switchover_sync.is_holder_unfit(group, builder.view):
+    if group.promotions and node_selection.is_holder_unfit(group, builder.view):
         # As in a failover, a current instance is tried despite its lag.
         group = replace(group, promotions={key: replace(record, faults={}) for key, record in group.promotions.items()})
     if node is not None and (must_leave or not find_objection(node, group, builder.view)):

@@ -101,6 +101,7 @@ def _is_syncing_to_yield(group: Group, view: ClusterView) -> bool:
 
 def _assume_prepared(group: Group, operation: Operation, view: ClusterView) -> Group:
     """Return the group as it would be once the destination of the operation's planned move is in sync."""
+    group = database_eligibility.assume_slots_copied(group)
     is_switchover = operation.type is OperationType.SWITCHOVER and operation.group == group.name
     is_drained = operation.type is OperationType.DRAIN and operation.node == group.assignment.node
     if not (is_switchover or is_drained):

@@ -11,6 +11,7 @@ import anyio
 
 from hasys.api.schema.prose_fields import set_prose
 from hasys.model.coded_messages import join_texts, msg
+from hasys.model.database_replica_record import SLOT_NOT_COPIED
 from hasys.model.errors import Refused
 from hasys.resources.postgresql import wal_retention
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
@@ -252,12 +253,11 @@ class StandbySlots:
                 await self._context.restarter.restart()
 
     def _report(self, upstream: UpstreamSlots, plan: CopyPlan, inventory: SlotInventory) -> None:
-        not_copied = msg("postgresql.slot_not_copied", "the slot has not been copied yet")
         listed = {*inventory.physical, *inventory.logical}  # The next inventory may still omit any other slot.
-        problems = {name: not_copied for name in upstream.wanted if name not in listed} | self._advance_errors
+        problems = {name: SLOT_NOT_COPIED for name in upstream.wanted if name not in listed} | self._advance_errors
         for name in plan.fetch:
             if name not in self._context.staged_slots.files:
-                problems[name] = not_copied
+                problems[name] = SLOT_NOT_COPIED
             elif not self._can_restart:
                 problems[name] = msg(
                     "postgresql.slot_needs_restart",

@@ -1,0 +1,118 @@
+"""Test that a planned move keeps the logical replication slots of a database, and that they never delay a failover."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from hasys.api.schema.prose_fields import set_prose
+from hasys.conversion.placement_input import _database_replicas
+from hasys.model.cluster_view import (
+    Candidate,
+    ClusterView,
+    DatabaseReplica,
+    Group,
+    Operation,
+    OperationType,
+    PlacementRules,
+    Resource,
+)
+from hasys.model.database_replica_record import SLOT_NOT_COPIED, ReplicaRecord
+from hasys.model.placement_records import Assignment, GroupRecord, Phase, ResourceState
+from hasys.placement import agent_loss, node_selection, what_if
+from hasys.placement.decide import evaluate_placement
+from hasys.placement.operations import SLOT_WAIT_SECONDS
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
+from tests.support.placement.builders import with_changes
+from tests.support.placement.decisions import decide
+from tests.support.placement.views import NOW, make_node, make_view
+
+CAUSE = "wal_level is too low"
+BROKEN, COPIED = {"feed": CAUSE}, {"feed": ""}
+SWITCHOVER = Operation("op", OperationType.SWITCHOVER, "db", since=NOW)
+DRAIN = Operation("op", OperationType.DRAIN, "", "n1", since=NOW)
+
+
+def make_cluster(problems: dict[str, str], *operations: Operation, **holder: object) -> ClusterView:
+    group = Group(
+        "db",
+        (Candidate("n1", 1), Candidate("n2", 2)),
+        resources=(Resource("PostgreSQL", "pg", "n1", 3, ResourceState.RUNNING),),
+        record=GroupRecord(Assignment("n1", 3), Phase.RUNNING),
+    )
+    replicas = {
+        "n1": DatabaseReplica("Primary", logical_slots=("feed",)),
+        "n2": DatabaseReplica("InStep", slot_problems=problems),
+    }
+    record = ReplicaRecord("7001", "n1", 3, "n2")
+    group = with_changes(group, may_hold=frozenset({"n1"}), copies={"pg": record}, replicas={"pg": replicas})
+    nodes = with_changes(make_node("n1"), **holder), make_node("n2")
+    return make_view(*nodes, groups={"db": group}, operations=operations)
+
+
+def decide_node(view: ClusterView) -> str:
+    return evaluate_placement(view).groups["db"].assignment.node
+
+
+@pytest.mark.parametrize("operation", [SWITCHOVER, DRAIN])
+def test_planned_move_needs_a_copy_of_each_logical_slot(operation: Operation) -> None:
+    assert decide_node(make_cluster(BROKEN, operation)) == "n1"
+    assert decide_node(make_cluster(COPIED | {"physical": CAUSE}, operation)) == "n2"
+
+
+def test_refusal_names_the_slot_and_the_cause() -> None:
+    view = make_cluster(BROKEN, SWITCHOVER)
+    for message in (
+        decide(view, NOW).operations["op"].message,
+        what_if.predict_operation(SWITCHOVER, make_cluster(BROKEN))[0].message,
+        node_selection.describe_ineligible_nodes(view.groups["db"], view, without=["n1"]),
+    ):
+        assert has_message(message, "placement.slots_would_be_lost", names="feed", cause=CAUSE)
+
+
+@pytest.mark.parametrize("operation", [SWITCHOVER, DRAIN])
+def test_move_waits_for_a_new_copy_for_a_limited_time(operation: Operation) -> None:
+    problems: dict[str, str] = {}
+    assert not decide(make_cluster(problems, operation), NOW).operations
+    assert what_if.predict_operation(operation, make_cluster(problems))[1]["db"].node == "n2"
+    late = make_cluster(problems, replace(operation, since=NOW - SLOT_WAIT_SECONDS - 1))
+    assert decide(late, NOW).operations
+    assert decide_node(late) == "n1"
+
+
+def test_reports_tell_usable_logical_slots_and_lasting_problems_from_the_rest() -> None:
+    database = pb.PostgreSQL()
+    primary, standby = (database.status.copies[node].postgresql.slots for node in ("n1", "n2"))
+    primary.add(name="feed", type="logical")
+    primary.add(name="invalid", type="logical", problem="invalidated")
+    primary.add(name="barman", type="physical")
+    for name, problem in (("feed", CAUSE), ("new", SLOT_NOT_COPIED), ("barman", "")):
+        set_prose(standby.add(name=name), problem=problem)
+    replicas = _database_replicas(database)
+    assert replicas["n1"].logical_slots == ("feed",)
+    assert replicas["n2"].slot_problems == {"feed": CAUSE, "barman": ""}
+
+
+def test_failback_waits_for_the_copy() -> None:
+    for problems, node in ((BROKEN, "n1"), (COPIED, "n2")):
+        view = make_cluster(problems)
+        assert decide_node(replace(view, groups={"db": replace(view.groups["db"], failback=0.0)})) == node
+
+
+def test_anchor_stays_for_the_slots_of_its_follower() -> None:
+    view = make_cluster(BROKEN, replace(SWITCHOVER, group="ip"))
+    follower = replace(view.groups["db"], rules=PlacementRules("ip"))
+    anchor = with_changes(view.groups["db"], name="ip", copies={}, replicas={})
+    view = make_view(*view.nodes.values(), groups={"ip": anchor, "db": follower}, operations=view.operations)
+    assert has_message(decide(view, NOW).operations["op"].message, "placement.slots_would_be_lost")
+
+
+@pytest.mark.parametrize("problems", [BROKEN, {}])
+def test_slot_delays_neither_a_shutdown_nor_a_failover(problems: dict[str, str]) -> None:
+    assert decide_node(make_cluster(problems, replace(DRAIN, reason="shutdown"))) == "n2"
+    assert decide_node(make_cluster(problems, replace(SWITCHOVER, type=OperationType.FAILOVER, node="n2"))) == "n2"
+    assert decide_node(make_cluster(problems, last_heard=0.0, confirmed=0.0)) == "n2"
+    view = make_cluster(problems)
+    assert agent_loss.is_replaceable(view.groups["db"], view.nodes["n1"], view)
