@@ -17,13 +17,17 @@ def list_candidates(known: Mapping[str, Sequence[str]], requested: Mapping[str, 
 def explain_shared(
     addresses: Mapping[str, str], unrouted: Mapping[str, Sequence[str] | None], virtual_ips: Collection[str]
 ) -> str:
-    """Return the evidence that other machines use the network of these addresses, or "".
+    """Return why other machines may use the network of these addresses, or "".
 
     ``unrouted`` has each node's addresses on interfaces without a default route, or None for an older node.
     """
     for node, address in addresses.items():
         if (interfaces := unrouted[node]) is None:
-            continue
+            return msg(
+                "volume_workflow.network_unknown",
+                "{node} cannot report its networks until it is upgraded",
+                node=node,
+            )
         own = next((each for each in map(ip_interface, interfaces) if each.ip == ip_address(address)), None)
         if own is None:
             return msg(

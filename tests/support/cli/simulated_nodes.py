@@ -297,6 +297,7 @@ class SimulatedNodes:
                 server.is_active, server.is_enabled = True, json.loads(argument)["enable"]
             case ["node", "volume", "check", _]:
                 reply = {"drbd": 9, "host": node, "minors": [], "ports": [], "size": 2**30}
+                reply["unrouted"] = [f"192.0.2.{node[-1]}/29"]
             case ["node", "volume", "commit", _]:
                 self.is_on_volume = True
             case ["node", "job", *_]:

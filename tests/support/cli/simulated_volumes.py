@@ -43,7 +43,8 @@ def respond_ready(step: str, node: str, arguments: dict[str, Any]) -> dict[str, 
     if step != "check":
         return {}
     numbers = {"minors": [0] if node == "n1" else [1], "ports": [7788]}
-    return {"host": node, "drbd": 8, "disk": arguments["disk"], "size": 1 << 33, **numbers}
+    networks = {"unrouted": [f"192.0.2.{node[-1]}/29"]}
+    return {"host": node, "drbd": 8, "disk": arguments["disk"], "size": 1 << 33, **numbers, **networks}
 
 
 def volume_manifest(name: str, minor: int = 0) -> str:

@@ -95,6 +95,11 @@ def test_network_with_a_virtual_ip_is_passed_over_for_the_next_one() -> None:
     assert not second
 
 
+def test_network_of_an_older_node_does_not_count_as_private() -> None:
+    reason = explain_shared({"n1": "10.0.0.1", "n2": "10.0.0.2"}, {"n1": ["10.0.0.1/24"], "n2": None}, [])
+    assert has_message(reason, "volume_workflow.network_unknown", node="n2")
+
+
 def test_interface_with_a_default_route_is_not_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "127.0.0.1/8" in volumes_host.list_unrouted_addresses()
     monkeypatch.setattr(volumes_host, "read_gateways", lambda: {"lo": ("127.0.0.254",)})
@@ -104,6 +109,7 @@ def test_interface_with_a_default_route_is_not_listed(monkeypatch: pytest.Monkey
 def test_second_volume_can_be_created_in_same_group(hasys: Run, simulated: SimulatedCluster) -> None:
     for name, minors in (("data", []), ("logs", [0])):
         checked: dict[str, Any] = {"drbd": 8, "disk": f"/dev/{name}", "size": 1 << 30, "ports": [], "minors": minors}
+        checked["unrouted"] = ["192.0.2.1/29", "192.0.2.2/29"]
         VolumeSteps(simulated, lambda _, node, __, response=checked: {**response, "host": node})
         args = ("--mount", f"/srv/{name}", "--disk", f"/dev/{name}")
         result = hasys("volume", "create", name, "-g", "db", *args)
