@@ -1,10 +1,14 @@
-"""Read from a status whether a group serves, will start by itself, or needs an operator."""
+"""Read from a status whether a group serves, will start by itself, or needs an operator, and say how it serves."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.api.schema.prose_fields import set_prose
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.reasons import group_reason
+from hasys.model.coded_messages import concat, msg
 from hasys.model.message_codes import Code, ReasonKind
 from hasys.model.placement_records import NodeState, Phase
 from hasys.v1 import api_pb2 as api
@@ -19,6 +23,8 @@ _NOT_RECOVERABLE = (
     ReasonKind.PEER_ALIVE,
 )
 """These end by themselves, or need a repair that the group's reason names."""
+_MAX_NAMES = 8
+_Named = Sequence[api.GroupView] | Sequence[api.NodeView]
 
 
 def show_held_groups_as_serving(status: api.StatusResponse) -> None:
@@ -108,3 +114,47 @@ def is_lone_survivor(status: api.StatusResponse) -> bool:
     cluster = status.cluster
     is_pair = bool(cluster.policy or cluster.absent_voter)
     return is_pair and not cluster.quorum and bool(list_lost_nodes(status)) and not any(map(is_down, status.groups))
+
+
+def describe_service(groups: Sequence[api.GroupView]) -> str:
+    """Describe serving groups that agree in their node, in having failed over, and in having a Standby."""
+    first, names = groups[0], format_names(groups)
+    if has_failed_over(first):
+        text = msg(
+            "headline.failed_over",
+            "{names} failed over to {node} in {seconds} s and {en_is} running.",
+            names=names,
+            node=first.active,
+            seconds=max(1, *(round(seconds(group.failover.took)) for group in groups)),
+            en_is=is_or_are(groups),
+        )
+    else:
+        node = format_actives(first)
+        text = msg(
+            "headline.serving", "{names} {en_is} running on {node}.", names=names, node=node, en_is=is_or_are(groups)
+        )
+    subject = "It has" if len(groups) == 1 else "They have"
+    no_standby = msg("headline.no_standby", "{en_subject} no Standby.", en_subject=subject)
+    return concat(text, " ", no_standby) if lacks_standby(first) else text
+
+
+def has_failed_over(group: api.GroupView) -> bool:
+    """Return whether the group is where the loss of a node, which is still lost, has moved it."""
+    return group.failover.HasField("took") and group.failover.node == group.active
+
+
+def lacks_standby(group: api.GroupView) -> bool:
+    return not group.seats and "Standby" not in group.nodes.values()
+
+
+def format_actives(group: api.GroupView) -> str:
+    return ", ".join(sorted(node for node, role in group.nodes.items() if role == "Active")) or group.active
+
+
+def is_or_are(subjects: _Named) -> str:
+    return "is" if len(subjects) == 1 else "are"
+
+
+def format_names(subjects: _Named) -> str:
+    more = len(subjects) - _MAX_NAMES
+    return ", ".join(subject.name for subject in subjects[:_MAX_NAMES]) + (f" (+{more})" if more > 0 else "")

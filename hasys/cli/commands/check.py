@@ -16,14 +16,21 @@ import click
 
 from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.api.schema.protobuf_time_conversion import format_time
-from hasys.api.schema.service_state import has_blocked_writes, is_competing, is_lone_survivor, list_lost_nodes
+from hasys.api.schema.service_state import (
+    describe_service,
+    has_blocked_writes,
+    is_competing,
+    is_lone_survivor,
+    lacks_standby,
+    list_lost_nodes,
+)
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.current_status import complete_status
 from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import format_overdue_drill
 from hasys.cli.output.proof_report import is_drill_refuted
-from hasys.cli.output.status_headline import describe_divergence, describe_service, is_starting_alone, lacks_standby
+from hasys.cli.output.status_headline import describe_divergence, is_starting_alone
 from hasys.model import compat
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.message_codes import Code

@@ -8,23 +8,26 @@ from hasys.api.schema.diverged_writes import describe_writes
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.service_state import (
+    describe_service,
+    format_actives,
+    format_names,
     has_blocked_writes,
+    has_failed_over,
     is_down,
     is_failing_over,
+    is_or_are,
     is_retried_locally,
     is_serving,
     is_start_pending,
+    lacks_standby,
     list_lost_nodes,
     needs_recovery,
 )
 from hasys.cli.output.printing import TimeFormatter
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import msg
 from hasys.model.message_codes import Code, ReasonKind
 from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
-
-_MAX_NAMES = 8
-_Named = Sequence[api.GroupView] | Sequence[api.NodeView]
 
 
 def list_headlines(status: api.StatusResponse, time_formatter: TimeFormatter) -> list[str]:
@@ -39,21 +42,23 @@ def describe_situation(status: api.StatusResponse, time_formatter: TimeFormatter
     yield from (describe_divergence(group, time_formatter) for group in status.groups if group.diverged_writes)
     down = [group for group in status.groups if is_down(group)]
     if blocked := [group for group in down if has_blocked_writes(group)]:
-        yield msg("headline.writes_wait", "Writes to {names} are waiting.", names=_format_names(blocked))
+        yield msg("headline.writes_wait", "Writes to {names} are waiting.", names=format_names(blocked))
     down = [group for group in down if not has_blocked_writes(group)]
     if known := [group for group in down if status.cluster.quorum or group.phase == Phase.FAILED]:
-        yield msg("headline.down", "{names} {en_is} down.", names=_format_names(known), en_is=_is(known))
+        yield msg("headline.down", "{names} {en_is} down.", names=format_names(known), en_is=is_or_are(known))
     if unknown := [group for group in down if not status.cluster.quorum and group.phase != Phase.FAILED]:
-        yield msg("headline.unknown", "Not known to be in service: {names}.", names=_format_names(unknown))
+        yield msg("headline.unknown", "Not known to be in service: {names}.", names=format_names(unknown))
     if pending := [group for group in status.groups if is_start_pending(group)]:
         yield describe_pending_start(pending)
     if not list_lost_nodes(status):
         return
     if moving := [group for group in status.groups if is_failing_over(group) and not is_start_pending(group)]:
-        yield msg("headline.moving", "{names} {en_is} failing over.", names=_format_names(moving), en_is=_is(moving))
+        yield msg(
+            "headline.moving", "{names} {en_is} failing over.", names=format_names(moving), en_is=is_or_are(moving)
+        )
     alike: dict[tuple[bool, str, bool], list[api.GroupView]] = {}
     for group in filter(is_serving, status.groups):
-        alike.setdefault((not has_failed_over(group), _format_actives(group), lacks_standby(group)), []).append(group)
+        alike.setdefault((not has_failed_over(group), format_actives(group), lacks_standby(group)), []).append(group)
     yield from (describe_service(groups) for _, groups in sorted(alike.items()))
 
 
@@ -70,7 +75,7 @@ def describe_divergence(group: api.GroupView, time_formatter: TimeFormatter) -> 
 def _describe_lost_nodes(status: api.StatusResponse, time_formatter: TimeFormatter) -> Iterator[str]:
     if not (lost := list_lost_nodes(status)):
         return
-    names = _format_names(lost)
+    names = format_names(lost)
     if node := _find_cut_off_node(status):
         yield msg("headline.cut_off", "{node} has a network fault, and cannot reach {names}.", node=node, names=names)
     elif any(group.typed_reason.kind == ReasonKind.PEER_ALIVE for group in status.groups):
@@ -81,53 +86,26 @@ def _describe_lost_nodes(status: api.StatusResponse, time_formatter: TimeFormatt
             "headline.lost",
             "{names} {en_is} down or unreachable. Silence does not prove that a machine is off.",
             names=names,
-            en_is=_is(lost),
+            en_is=is_or_are(lost),
         )
     elif all(node.HasField("lost_since") for node in lost):
         time = time_formatter(max((node.lost_since for node in lost), key=lambda since: since.seconds))
-        yield msg("headline.down_since", "{names} {en_is} down since {time}.", names=names, en_is=_is(lost), time=time)
+        yield msg(
+            "headline.down_since", "{names} {en_is} down since {time}.", names=names, en_is=is_or_are(lost), time=time
+        )
     else:
-        yield msg("headline.node_down", "{names} {en_is} down.", names=names, en_is=_is(lost))
+        yield msg("headline.node_down", "{names} {en_is} down.", names=names, en_is=is_or_are(lost))
 
 
 def describe_pending_start(groups: Sequence[api.GroupView]) -> str:
     """Say when a node without a leader will start these groups."""
-    names, node = _format_names(groups), ", ".join(groups[0].typed_reason.nodes)
+    names, node = format_names(groups), ", ".join(groups[0].typed_reason.nodes)
     wait = max(1, *(round(seconds(group.starts_in)) for group in groups))
     if any(group.phase == Phase.FAILING_OVER for group in groups):
         return msg(
             "headline.takeover", "{node} takes over {names} in about {seconds} s.", node=node, names=names, seconds=wait
         )
     return msg("headline.start", "{node} starts {names} in about {seconds} s.", node=node, names=names, seconds=wait)
-
-
-def describe_service(groups: Sequence[api.GroupView]) -> str:
-    """Describe serving groups that agree in their node, in having failed over, and in having a Standby."""
-    first, names = groups[0], _format_names(groups)
-    if has_failed_over(first):
-        text = msg(
-            "headline.failed_over",
-            "{names} failed over to {node} in {seconds} s and {en_is} running.",
-            names=names,
-            node=first.active,
-            seconds=max(1, *(round(seconds(group.failover.took)) for group in groups)),
-            en_is=_is(groups),
-        )
-    else:
-        node = _format_actives(first)
-        text = msg("headline.serving", "{names} {en_is} running on {node}.", names=names, node=node, en_is=_is(groups))
-    subject = "It has" if len(groups) == 1 else "They have"
-    no_standby = msg("headline.no_standby", "{en_subject} no Standby.", en_subject=subject)
-    return concat(text, " ", no_standby) if lacks_standby(first) else text
-
-
-def has_failed_over(group: api.GroupView) -> bool:
-    """Return whether the group is where the loss of a node, which is still lost, has moved it."""
-    return group.failover.HasField("took") and group.failover.node == group.active
-
-
-def lacks_standby(group: api.GroupView) -> bool:
-    return not group.seats and "Standby" not in group.nodes.values()
 
 
 def is_takeover_under_way(status: api.StatusResponse) -> bool:
@@ -149,14 +127,14 @@ def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
         yield msg(
             "headline.fix_resource",
             "Fix the failed resource. hasys then starts {names} again within a minute.",
-            names=_format_names(failed),
+            names=format_names(failed),
         )
     if down := [group for group in status.groups if needs_recovery(group, status)]:
         if broken := list(filter(_needs_fix, down)):
-            yield msg("headline.fix_first", "First fix the failed resource of {names}.", names=_format_names(broken))
+            yield msg("headline.fix_first", "First fix the failed resource of {names}.", names=format_names(broken))
         yield _advise_recovery(down, status)
     elif lost and not (node or is_takeover_under_way(status) or cluster.rival or cluster.heir or cluster.behind):
-        names = _format_names(lost)
+        names = format_names(lost)
         if cluster.policy and not cluster.quorum:  # The message of the lost node has the whole command.
             yield msg("headline.reconnect", "Start or reconnect {names}.", names=names)
         else:
@@ -198,16 +176,3 @@ def _advise_recovery(down: Sequence[api.GroupView], status: api.StatusResponse) 
 
 def _find_cut_off_node(status: api.StatusResponse) -> str:
     return next((node.name for node in status.nodes if node.message_code == Code.CUT_OFF), "")
-
-
-def _format_actives(group: api.GroupView) -> str:
-    return ", ".join(sorted(node for node, role in group.nodes.items() if role == "Active")) or group.active
-
-
-def _is(subjects: _Named) -> str:
-    return "is" if len(subjects) == 1 else "are"
-
-
-def _format_names(subjects: _Named) -> str:
-    more = len(subjects) - _MAX_NAMES
-    return ", ".join(subject.name for subject in subjects[:_MAX_NAMES]) + (f" (+{more})" if more > 0 else "")

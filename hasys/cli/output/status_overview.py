@@ -20,13 +20,14 @@ from hasys.api.schema.service_state import (
     is_lone_survivor,
     is_serving,
     is_start_pending,
+    lacks_standby,
     list_lost_nodes,
 )
 from hasys.cli.output import cluster_status_tables as tables
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument
 from hasys.cli.output.printing import TimeFormatter, make_table, styled_state
-from hasys.cli.output.status_headline import is_starting_alone, lacks_standby
+from hasys.cli.output.status_headline import is_starting_alone
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.service_state import is_serving
+from hasys.api.schema.service_state import describe_service, has_failed_over, is_serving, lacks_standby
 from hasys.manager.notifications import manager_event_reasons as observed
 from hasys.manager.notifications.incidents import REDUNDANCY_PROBLEMS, failover_success_event, headline_event
 from hasys.manager.notifications.redundancy import describe_lack, lacks_redundancy
@@ -87,7 +87,7 @@ def _suggests_redundancy(incident: pb.Incident, view: api.GroupView) -> bool:
     event = headline_event(incident)
     if incident.group != view.name:
         return event.reason == "NodeReady" and incident.node in view.nodes
-    if event.reason == "GroupRunning" and _has_failed_over(view):
+    if event.reason == "GroupRunning" and has_failed_over(view):
         return (
             event.time.ToMilliseconds()
             <= view.failover.time.ToMilliseconds() + view.failover.took.ToMilliseconds() + 1000
@@ -122,7 +122,7 @@ def _describe_groups(
     for item, event in heads:
         view = views.get(item.group, api.GroupView())
         if _serves_despite_loss(item, event, view):
-            key = not _has_failed_over(view), view.active, _lacks_standby(view), get_display_name(item.labels)
+            key = not has_failed_over(view), view.active, lacks_standby(view), get_display_name(item.labels)
             alike.setdefault(key, []).append(item)
         elif event.reason == observed.GROUP_NOT_REDUNDANT:  # The cause would not fit into a subject.
             text = describe_lack(api.GroupView(name=item.group, active=event.node))
@@ -133,7 +133,7 @@ def _describe_groups(
         items = sorted(alike[key], key=lambda item: item.group)
         for part in (items[start : start + _MAX_NAMES] for start in range(0, len(items), _MAX_NAMES)):
             own = [views[item.group] for item in part]
-            sentences.append(GroupSentence(part, _describe_service(own), _lacks_standby(own[0])))
+            sentences.append(GroupSentence(part, describe_service(own), lacks_standby(own[0])))
     return sentences
 
 
@@ -142,34 +142,8 @@ def _serves_despite_loss(incident: pb.Incident, headline: objects.Event, view: a
     if not is_serving(view) or view.forced or view.seats:
         return False
     if failover_success_event(incident) is not None and headline.reason == "GroupRunning":
-        return _has_failed_over(view)
+        return has_failed_over(view)
     return headline.reason in (observed.GROUP_WITHOUT_MAJORITY, *REDUNDANCY_PROBLEMS)
-
-
-def _has_failed_over(view: api.GroupView) -> bool:
-    return view.failover.HasField("took") and view.failover.node == view.active
-
-
-def _lacks_standby(view: api.GroupView) -> bool:
-    return "Standby" not in view.nodes.values()
-
-
-def _describe_service(views: Sequence[api.GroupView]) -> str:
-    first, names = views[0], ", ".join(view.name for view in views)
-    verb, subject = ("is", "It has") if len(views) == 1 else ("are", "They have")
-    if _has_failed_over(first):
-        text = msg(
-            "headline.failed_over",
-            "{names} failed over to {node} in {seconds} s and {en_is} running.",
-            names=names,
-            node=first.active,
-            seconds=max(1, *(round(view.failover.took.ToNanoseconds() / 1e9) for view in views)),
-            en_is=verb,
-        )
-    else:
-        text = msg("headline.serving", "{names} {en_is} running on {node}.", names=names, node=first.active, en_is=verb)
-    no_standby = msg("headline.no_standby", "{en_subject} no Standby.", en_subject=subject)
-    return concat(text, " ", no_standby) if _lacks_standby(first) else text
 
 
 def _describe_group(incident: pb.Incident, headline: objects.Event) -> str:
