@@ -28,7 +28,13 @@ _PASSWORD_SETTING = re.compile(
     (?!(?:yes|no|true|false|on|off|none|files?)\b)[^\s"'/$=:,]
     """
 )
+_SECRET_NAME = re.compile(r"(passw(or)?d|passphrase|(^|_)pass|(^|_)pwd|secret|token|_cookie)$", re.IGNORECASE)
 _COLOR = re.compile(r"\x1b\[[0-9;]*m")
+
+
+def is_secret_name(name: str) -> bool:
+    """Return whether the name of an OCF parameter suggests a secret. An agent's metadata has no attribute for that."""
+    return _SECRET_NAME.search(name) is not None
 
 
 def redact_text(text: str) -> str:

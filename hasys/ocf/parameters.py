@@ -8,8 +8,9 @@ from typing import NamedTuple
 
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.model.coded_messages import msg
+from hasys.model.secret_patterns import is_secret_name
 from hasys.ocf.metadata import Metadata, Parameter
-from hasys.ocf.secrets import MASK, is_secret_name
+from hasys.ocf.secrets import MASK
 
 GENERIC_PARAMETERS = frozenset(("OCF_CHECK_LEVEL", "trace_ra", "trace_file", "trace_dir"))
 """The parameters that the agents' shell library reads, and that no metadata lists."""

@@ -8,19 +8,14 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.secret_patterns import is_secret_name
 from hasys.model.text_file_decoding import decode
 from hasys.ocf.metadata import AgentError
 from hasys.util.files import check_private, read_regular
 
 MASK = "***"
 _MAX_FILE_BYTES = 64 * 1024
-_SECRET_NAME = re.compile(r"(passw(or)?d|passphrase|(^|_)pass|(^|_)pwd|secret|token|_cookie)$", re.IGNORECASE)
 _ASSIGNMENT = re.compile(r"([A-Za-z_][A-Za-z0-9_]*)=([^\0]*)")
-
-
-def is_secret_name(name: str) -> bool:
-    """Return whether the name of a parameter suggests a secret. The metadata has no attribute for that."""
-    return _SECRET_NAME.search(name) is not None
 
 
 def read_secret_file(path: str) -> dict[str, str]:

@@ -18,6 +18,8 @@ from hasys.model.coded_messages import msg
 from hasys.model.farm_names import is_instance
 from hasys.v1 import objects_pb2 as pb
 
+RESTORE_STAGE_LABEL = "restore-stage"
+"""The label of a group whose return from a backup is unfinished."""
 _MOUNTED_KINDS = tuple(kind.name for kind in RESOURCES.values() if kind.mount_point)
 
 
@@ -36,6 +38,10 @@ class PendingState:
     def group(self, name: str) -> pb.Group | None:
         applied = self._applied.get(Ref("Group", "", name))
         return applied.group if applied is not None else self.stored.group(name)
+
+    def is_being_restored(self, name: str) -> bool:
+        group = self.group(name)
+        return group is not None and RESTORE_STAGE_LABEL in group.metadata.labels
 
     def objects(self, *kinds: str) -> Iterator[tuple[Ref, pb.Object]]:
         """Return the user-written objects of these kinds, sorted."""

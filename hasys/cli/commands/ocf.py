@@ -19,7 +19,7 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.log_format import escape_to_one_line
-from hasys.ocf.secrets import is_secret_name
+from hasys.model.secret_patterns import is_secret_name
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.node_calls import reachable_servers
 

@@ -6,7 +6,7 @@ web/src/form/ocf.ts applies the same rules in the web manager.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -16,7 +16,6 @@ from hasys.api.schema.manifest import Manifests
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused
-from hasys.ocf.secrets import is_secret_name
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import fetch_stored_objects
@@ -49,8 +48,6 @@ async def check_ocf_resources(cluster: Client, manifests: Manifests, *, requires
     if not resources:
         return []
     stored = await fetch_stored_objects(cluster, [Ref("Group", "", ""), *resources])
-    if exposed := list(_find_new_secrets(resources, stored)):
-        raise Refused(join_texts("\n", map(manifests.format_fault, exposed)))
     nodes, stored_nodes = _nodes_by_group([*stored.values(), *manifests.objects]), _nodes_by_group(stored.values())
     pending: dict[str, dict[Ref, pb.OcfResource]] = {}
     for ref, resource in resources.items():
@@ -77,18 +74,6 @@ async def check_ocf_resources(cluster: Client, manifests: Manifests, *, requires
         for node in sorted(pending.keys() - reports.keys())
     ]
     return [*map(manifests.format_fault, dict.fromkeys(warnings)), *unchecked]
-
-
-def _find_new_secrets(resources: Mapping[Ref, pb.OcfResource], stored: Mapping[Ref, pb.Object]) -> Iterator[Fault]:
-    """A secret that is already stored causes only the node's warning, so that its resource can still be changed."""
-    for ref, resource in resources.items():
-        known = stored.get(ref, pb.Object()).ocf_resource.spec.parameters
-        for name, value in sorted(resource.spec.parameters.items()):
-            if is_secret_name(name) and value not in ("", known.get(name)):
-                message = msg(
-                    "ocf_check.new_secret", "would be visible to every viewer of the group; move it to secretFile"
-                )
-                yield Fault(ref, f"spec.parameters.{name}", message)
 
 
 def _nodes_by_group(objects: Iterable[pb.Object]) -> dict[str, Sequence[str]]:

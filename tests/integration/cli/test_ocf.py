@@ -9,16 +9,19 @@ from pathlib import Path
 import pytest
 from google.protobuf.message import Message
 
+from hasys.api.schema.errors import Invalid
 from hasys.api.schema.manifest import load
 from hasys.config import Member
+from hasys.features.backups.steps.bare_restore import stages
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
+from hasys.workflows.group_settings.layout import layout_of
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import group_manifest
 from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.cli.simulated_diagnostics import serve_nodes
-from tests.support.messages import has_message
+from tests.support.messages import has_message, pattern
 from tests.support.ocf_metadata import AGENT, install_agent
 
 Errors = dict[str, Refused]
@@ -82,11 +85,15 @@ def test_apply_refuses_wrong_parameters_once_for_all_nodes(
     assert all(request.dry_run for request in simulated.sent(api.ApplyRequest))
 
 
-def test_password_is_refused_unless_it_is_already_stored(hasys: Run, simulated: SimulatedCluster) -> None:
+def test_password_is_refused_unless_it_is_restored_or_stored(hasys: Run, simulated: SimulatedCluster) -> None:
     text = manifest("directory: /srv, password: hunter2")
     assert has_message(hasys("apply", "-f", "-", text=text).stderr, "ocf_check.new_secret")
+    with pytest.raises(Invalid, match=pattern("ocf_check.new_secret")):
+        simulated.apply(text)
     assert not simulated.names("OcfResource")
-    simulated.apply(text)
+    backup = layout_of([*load([("-", group_manifest("web"))]).objects, *load([("-", text)]).objects])
+    for stage in (stages.SERVICE, stages.DONE):
+        simulated.apply(*stages.build_stage(backup, "web", stage, ()).values())
     assert hasys("apply", "-f", "-", text=text.replace("/srv", "/opt")).exit_code == 0
     assert hasys("apply", "-f", "-", text=text.replace("hunter2", "hunter3")).exit_code == 1
 

@@ -15,6 +15,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_holders import DataHolders, of_promotion
 from hasys.model.farm_names import farm_of
 from hasys.model.lost_node_hazard import Hazard
+from hasys.model.secret_patterns import is_secret_name
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -109,6 +110,24 @@ def _check_spec(resource: pb.OcfResource) -> Iterator[Problem]:
 
 
 def _check_against_state(ref: Ref, resource: pb.OcfResource, state: PendingState) -> Iterator[Problem]:
+    yield from _check_no_new_secret(ref, resource, state)
+    yield from _check_instance_name(ref, resource, state)
+
+
+def _check_no_new_secret(ref: Ref, resource: pb.OcfResource, state: PendingState) -> Iterator[Problem]:
+    """A secret that is stored or comes from a backup is accepted, so that its resource can be changed and restored."""
+    if state.is_being_restored(ref.group):
+        return
+    known = (state.stored.get(ref) or pb.Object()).ocf_resource.spec.parameters
+    for name, value in sorted(resource.spec.parameters.items()):
+        if is_secret_name(name) and value not in ("", known.get(name)):
+            message = msg(
+                "ocf_check.new_secret", "would be visible to every viewer of the group; move it to secretFile"
+            )
+            yield f"spec.parameters.{name}", message
+
+
+def _check_instance_name(ref: Ref, resource: pb.OcfResource, state: PendingState) -> Iterator[Problem]:
     """Check that no other resource has the same instance name, because both would use the same state files."""
     name = instance_name(resource)
     for other, obj in state.objects(ref.kind):

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from hasys.api.client import Client
 from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.manifest import Manifests
+from hasys.api.schema.post_apply_state_checks import RESTORE_STAGE_LABEL
 from hasys.features.backups.steps.bare_restore import access, databases, stages
 from hasys.features.backups.steps.bare_restore.plan import Plan
 from hasys.features.backups.steps.bare_restore.sources import GroupSource
@@ -123,7 +124,7 @@ class BareRestore:
                 await databases.resume_backups(self.cluster, name, settings, self.on_progress, self.warn)
         stored, final = await self._read_stored(source.name), await self._build_stage(source, stages.DONE)
         group, wanted = stored[key := group_ref(source.name)].group, final[key].group.spec
-        group.metadata.labels.pop(stages.STAGE_LABEL, "")
+        group.metadata.labels.pop(RESTORE_STAGE_LABEL, "")
         if wanted.HasField("backup") and group.spec.HasField("backup") and not group.spec.backup.every.seconds:
             group.spec.backup.every.CopyFrom(wanted.backup.every)
         # The references to groups that were restored later were left out until now.

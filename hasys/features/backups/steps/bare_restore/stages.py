@@ -9,13 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from hasys.api.schema.post_apply_state_checks import RESTORE_STAGE_LABEL
 from hasys.features.backups.steps.kit.relations import select_group
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings import layout as layouts
 from hasys.workflows.group_settings.layout import DATA_KINDS, Layout, group_ref
 
-STAGE_LABEL = "restore-stage"
-"""The label of a group whose return is unfinished."""
 DATA, SERVICE, DONE = "data", "service", ""
 
 
@@ -23,7 +22,9 @@ def read_stages(objects: Iterable[pb.Object]) -> dict[str, str]:
     """Return the stage of each stored group. One to which somebody has added a program is in service."""
     layout = layouts.layout_of(objects)
     stages = {
-        ref.name: obj.group.metadata.labels.get(STAGE_LABEL, DONE) for ref, obj in layout.items() if not ref.group
+        ref.name: obj.group.metadata.labels.get(RESTORE_STAGE_LABEL, DONE)
+        for ref, obj in layout.items()
+        if not ref.group
     }
     serving = {ref.group for ref in layout if ref.kind not in DATA_KINDS}
     return {name: SERVICE if stage == DATA and name in serving else stage for name, stage in stages.items()}
@@ -40,9 +41,9 @@ def build_stage(objects: Layout, group: str, stage: str, existing: Collection[st
     removed += (ref for ref in own if stage == DATA and ref.kind not in ("Group", *DATA_KINDS))
     result = layouts.without(own, removed)
     stored = result[group_ref(group)].group
-    stored.metadata.labels.pop(STAGE_LABEL, "")
+    stored.metadata.labels.pop(RESTORE_STAGE_LABEL, "")
     if stage != DONE:
-        stored.metadata.labels[STAGE_LABEL] = stage
+        stored.metadata.labels[RESTORE_STAGE_LABEL] = stage
         if stored.spec.HasField("backup"):  # A backup of the empty directories would become the latest one.
             stored.spec.backup.every.FromSeconds(0)
         for database in layouts.databases(result).values():
