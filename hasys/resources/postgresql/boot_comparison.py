@@ -8,6 +8,7 @@ failover and a restart in place wait for nobody.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
@@ -126,13 +127,10 @@ async def _collect_histories(
     """Return the histories that a server or its agent reports in time, and the nodes whose server has answered."""
     histories, running, awaited = dict[Peer, WalHistory](), set[Peer](), {peer.name for peer in peers}
 
-    recorded, deadline = (record.primary, *record.standby_set.names), anyio.current_time() + REPORT_SECONDS
+    recorded = (record.primary, *record.standby_set.names)
 
     async def poll(peer: Peer) -> None:
-        def is_required() -> bool:
-            return peer not in histories and peer.name in recorded and context.is_peer_ready(peer.name)
-
-        while anyio.current_time() < deadline or is_required():
+        async for _ in (attempts := Attempts(REPORT_SECONDS, POLL_SECONDS)):
             report, is_answering = context.get_peer_report(peer.name), False
             if report is None and peer.name == record.primary:
                 return  # This is a failover, and no standby runs on that node.
@@ -153,7 +151,8 @@ async def _collect_histories(
                 if report.state != ReplicaState.STARTING or not histories[peer].extends(own):
                     return
             context.set_state(ReplicaState.STARTING, describe_wait(awaited))
-            await anyio.sleep(POLL_SECONDS)
+            is_required = peer not in histories and peer.name in recorded and context.is_peer_ready(peer.name)
+            attempts.timeout = math.inf if is_required else REPORT_SECONDS
 
     async def poll_to_end(peer: Peer) -> None:
         await poll(peer)
