@@ -30,8 +30,8 @@ from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
 from hasys.model.adoption import GroupAdoption
-from hasys.model.coded_messages import CodedText, msg, node_text, restore_codes
-from hasys.model.database_replica_record import DatabaseHistory
+from hasys.model.coded_messages import msg, node_text, restore_codes
+from hasys.model.database_replica_record import SLOT_NOT_COPIED, DatabaseHistory
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceLossPolicy
@@ -168,11 +168,7 @@ def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseRepli
 
 def _slot_problems_of(status: pb.CopyStatus) -> dict[str, str]:
     problems = {slot.name: restore_codes(slot.problem, slot.codes) for slot in status.postgresql.slots}
-    return {
-        name: text
-        for name, text in problems.items()
-        if not (isinstance(text, CodedText) and text.code == "postgresql.slot_not_copied")
-    }
+    return {name: text for name, text in problems.items() if text != SLOT_NOT_COPIED}
 
 
 def _history_of(status: pb.CopyStatus) -> DatabaseHistory | None:

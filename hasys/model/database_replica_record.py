@@ -18,7 +18,7 @@ from hasys.model.value_class import value_class
 UNKNOWN_SYSTEM = "unknown"
 """The system identifier of a restored database that had not run yet at the time of the backup, but may have since."""
 SLOT_NOT_COPIED = msg("postgresql.slot_not_copied", "the slot has not been copied yet")
-"""The problem of a replication slot that a standby is about to copy."""
+"""The problem of a replication slot that a standby is about to copy. The leader compares the whole text."""
 
 
 @value_class

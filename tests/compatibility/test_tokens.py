@@ -29,6 +29,7 @@ from hasys.manager.notifications.recommended_actions import fill_placeholders
 from hasys.manager.outages.tracker import NO_MAJORITY, NOT_OBSERVED
 from hasys.model import compat, drbd_volume_config, message_codes
 from hasys.model.crontab import Crontab
+from hasys.model.database_replica_record import SLOT_NOT_COPIED
 from hasys.model.in_sync_set import NO_TIMELINE, RESYNCING
 from hasys.model.mount_table import PROCESSES_LINE
 from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFault
@@ -116,7 +117,8 @@ def test_leader_parses_watchdog_timeout_that_guard_writes(timeout: float, token:
     """The leader waits for this timeout before it gives the node's disk to another node."""
     watchdog = WatchdogManager.__new__(WatchdogManager)
     watchdog._settings = cast(Any, SimpleNamespace(device=Path("/dev/watchdog0")))
-    watchdog._device = cast(Any, SimpleNamespace(timeout=timeout) if timeout else None)
+    watchdog._device = cast(Any, SimpleNamespace(timeout=timeout, identity="i6300ESB timer") if timeout else None)
+    watchdog._softdog = None
     assert watchdog.name == token
     assert GuardHealth(armed=True, watchdog=token).watchdog_timeout == timeout
 
@@ -178,3 +180,7 @@ def test_marks_of_scheduled_jobs() -> None:
     )
     assert job_files._LINK_NOTE == "# hasys made this copy in place of a link to "
     assert GATE_MODULE == "hasys.resources.scheduled_jobs.gate"  # An older agent starts it by this name.
+
+
+def test_leader_recognizes_a_slot_that_a_standby_is_about_to_copy() -> None:
+    assert SLOT_NOT_COPIED == "the slot has not been copied yet"
