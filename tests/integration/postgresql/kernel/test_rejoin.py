@@ -55,6 +55,7 @@ async def test_unacknowledged_commit_is_discarded_counted_and_never_visible(env:
     assert ReplicaState.REWINDING in primary.states
     assert ReplicaState.COPYING not in primary.states
     assert starts_with_message(dict(primary.events)["CommitsDropped"], "postgresql.commits_dropped", count=1)
+    assert not primary.quarantine.divergences.entries()
 
 
 async def _poll_rows(node: Node, observed: list[list[int]]) -> None:
@@ -114,7 +115,7 @@ async def test_manually_started_server_is_read_only_and_is_stopped_before_promot
     env: Environment,
 ) -> None:
     primary = env.primary
-    await primary.power_off()
+    await primary.stop()  # After a power loss, the start lock would refuse the start.
     server = primary.start_unmanaged()
     while (in_recovery := await _is_in_recovery(primary)) is None:
         assert server.poll() is None
