@@ -80,6 +80,16 @@ PAST_FAULTS = {
             "unit/resources/postgresql/test_boot_comparison.py",
         ),
     ),
+    "reverted-standby-drops-confirmed-commits": Fault(
+        "0.7.0",
+        "Commits that a PostgreSQL standby had lost by a revert to a snapshot were discarded as unacknowledged.",
+        Bug(
+            "resources/postgresql/divergence.py",
+            "or marker.confirmed <= span.start",
+            "or True",
+            "integration/postgresql/test_divergence.py",
+        ),
+    ),
     "reverted-directory-starts-after-blackout": Fault(
         "0.7.0",
         "After a blackout, a directory replica that was reverted to a snapshot replaced the newer files of the other.",

@@ -9,7 +9,8 @@ import json
 import os
 import re
 import stat
-from collections.abc import Iterable
+import threading
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
@@ -31,6 +32,8 @@ FIRST_USER_OID = 16384
 _OPTIONS_FILE = "postmaster.opts"
 _PUT_BACK = re.compile(r"\.?hasys_put_back\.(\d+)(\.copy)?")
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
+_marker_locks: dict[Path, threading.RLock] = {}
+"""A lock for each marker file. An update that hangs on the disk must not overwrite a later marker when it resumes."""
 
 
 def parse_lsn(text: str) -> int:
@@ -130,6 +133,8 @@ class ReplicaMarker:
     """Whether a former primary may have run in single-user mode, in which no commit waits for a standby."""
     followers: tuple[str, ...] = ()
     """For a primary, the recorded standbys and the nodes at other sites. Others can lack acknowledged commits."""
+    confirmed: int = 0
+    """For a primary, a recent position up to which its synchronous standbys have confirmed the WAL."""
 
 
 def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
@@ -155,8 +160,8 @@ def _parse_marker(content: bytes) -> ReplicaMarker:
     stored = json.loads(content)
     spaces, wal, preserved = tuple(stored.get("spaces", ())), stored.get("wal", ""), stored.get("preserved", "")
     kind, is_local = ReplicaMarkerKind(stored["note"]), bool(stored.get("may_have_local_commits"))
-    followers = tuple(stored.get("followers", ()))
-    return ReplicaMarker(kind, int(stored["line"]), spaces, str(wal), str(preserved), is_local, followers)
+    followers, confirmed = tuple(stored.get("followers", ())), int(stored.get("confirmed", 0))
+    return ReplicaMarker(kind, int(stored["line"]), spaces, str(wal), str(preserved), is_local, followers, confirmed)
 
 
 def _removal_rule(file: Path) -> records.IfRemoved:
@@ -176,10 +181,23 @@ def set_marker(
 
 def write_marker(cluster: PostgresCluster, marker: ReplicaMarker) -> None:
     """Durably replace the marker file, which records a replica's special state. An empty marker has no file."""
-    if marker == ReplicaMarker():
-        records.remove(_marker_path(cluster))
-    else:
-        write_record(_marker_path(cluster), asdict(marker), cluster.user)
+    with _get_marker_lock(cluster):
+        if marker == ReplicaMarker():
+            records.remove(_marker_path(cluster))
+        else:
+            write_record(_marker_path(cluster), asdict(marker), cluster.user)
+
+
+def update_primary_marker(cluster: PostgresCluster, change: Callable[[ReplicaMarker], ReplicaMarker]) -> None:
+    """Apply ``change`` to the marker if it is that of a primary. Raise ``OSError`` or ``PermanentError``."""
+    with _get_marker_lock(cluster):
+        marker = read_marker(cluster)
+        if marker.note is ReplicaMarkerKind.PRIMARY and (updated := change(marker)) != marker:
+            write_marker(cluster, updated)
+
+
+def _get_marker_lock(cluster: PostgresCluster) -> threading.RLock:
+    return _marker_locks.setdefault(_marker_path(cluster), threading.RLock())
 
 
 def record_rebuild_success(cluster: PostgresCluster, source_timeline: int) -> None:

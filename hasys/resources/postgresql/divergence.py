@@ -116,6 +116,24 @@ def choose_what_to_preserve(commits: int | None, *, synchronous: bool, max_sessi
     )
 
 
+def has_confirmed_commits(
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, span: WalSpan, segment_size: int
+) -> bool:
+    """Return whether the synchronous standbys of a former primary had confirmed commits in this diverged span.
+
+    The position alone does not show it: an ordinary failover drops a record of which the standby has confirmed a part.
+    """
+    if marker.note is not ReplicaMarkerKind.PRIMARY or marker.line != span.timeline or marker.confirmed <= span.start:
+        return False
+    if count_commits(cluster, control, [WalSpan(span.timeline, span.start, marker.confirmed)], segment_size):
+        return True
+    # If the WAL cannot be read, a confirmed checkpoint still shows that whole records are missing, and not just a part.
+    return (
+        span.start < control.checkpoint < marker.confirmed
+        and count_commits(cluster, control, [span], segment_size) is None
+    )
+
+
 def local_history(
     cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: UpstreamState
 ) -> list[WalSpan] | None:

@@ -59,6 +59,8 @@ class DivergenceVerdict:
     """The WAL that the primary lacks, if it is known."""
     commits: int | None = None
     """The number of user commits in ``spans``, if it is known."""
+    was_confirmed: bool = False
+    """Whether the standby had confirmed some of these commits, and has lost them since, as by a revert of its disks."""
 
 
 def preserve(
@@ -96,7 +98,7 @@ def preserve(
         _wait_for_report(writer)
         return verdict
     is_former_primary = marker.note is ReplicaMarkerKind.PRIMARY and not is_new
-    if is_former_primary and primary not in marker.followers and control is not None:
+    if is_former_primary and (verdict.was_confirmed or primary not in marker.followers) and control is not None:
         _record_acknowledged_commits(writer, control, marker, upstream, verdict)
     if is_new and control is not None and control.system_id != upstream.system_id:
         writer = replace(writer, is_expected=True)
@@ -122,9 +124,14 @@ def preserve(
 
 def note_followers(cluster: PostgresCluster, followers: tuple[str, ...]) -> None:
     """Store :attr:`ReplicaMarker.followers` for the running primary. Raise ``OSError`` or ``PermanentError``."""
-    marker = control_data.read_marker(cluster)
-    if marker.note is ReplicaMarkerKind.PRIMARY and marker.followers != followers:
-        control_data.write_marker(cluster, replace(marker, followers=followers))
+    control_data.update_primary_marker(cluster, lambda marker: replace(marker, followers=followers))
+
+
+def note_confirmed(cluster: PostgresCluster, timeline: int, position: int) -> None:
+    """Store :attr:`ReplicaMarker.confirmed` for the primary of ``timeline``. Raise like :func:`note_followers`."""
+    control_data.update_primary_marker(
+        cluster, lambda marker: replace(marker, confirmed=position) if marker.line == timeline else marker
+    )
 
 
 def _record_acknowledged_commits(
@@ -134,7 +141,7 @@ def _record_acknowledged_commits(
     upstream: UpstreamState,
     verdict: DivergenceVerdict,
 ) -> None:
-    """Have a user asked about the commits of a former primary that did not wait for the present one."""
+    """Have a user asked about the commits of a former primary that the present one has lost, or never received."""
     is_replaced_by_user = control.system_id != upstream.system_id or control_data.precedes_put_back(
         upstream.files, marker.line
     )
@@ -228,10 +235,14 @@ def _assess_wal_divergence(
     spans = divergence.diverged_spans(local, divergence.history_spans(upstream.forks, upstream.timeline))
     if not spans or (control.is_clean_shutdown and control.checkpoint < spans[0].start):
         return DivergenceVerdict(PreservationScope.NOTHING)
+    is_automatic = not is_new and divergence.was_synchronous_failover(spans, record, upstream)
+    was_confirmed = is_automatic and divergence.has_confirmed_commits(
+        cluster, control, marker, spans[0], upstream.segment_size
+    )
     synchronous = (
-        not is_new
+        is_automatic
+        and not was_confirmed
         and not marker.may_have_local_commits
-        and divergence.was_synchronous_failover(spans, record, upstream)
         and not upstream.has_asynchronous_commits
         and query_setting(cluster, "synchronous_commit") not in ("off", "local")
     )
@@ -256,7 +267,7 @@ def _assess_wal_divergence(
             node=primary,
             count=commits,
         )
-    return DivergenceVerdict(keep, reason, spans, commits)
+    return DivergenceVerdict(keep, reason, spans, commits, was_confirmed)
 
 
 def _preserve_wal(writer: QuarantineWriter, verdict: DivergenceVerdict, upstream: UpstreamState) -> None:

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import NoReturn
 
 import anyio
 
@@ -19,11 +20,12 @@ from hasys.api.schema.postgresql_replication import max_lag_seconds
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Pair, StandbySet
 from hasys.model.errors import Refused
+from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.commit_wait_tracker import CommitWaitTracker
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
 from hasys.resources.postgresql.connection_reclaim import ConnectionReclaimer
-from hasys.resources.postgresql.divergence_quarantine import note_followers
+from hasys.resources.postgresql.divergence_quarantine import note_confirmed, note_followers
 from hasys.resources.postgresql.handover import pin
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
@@ -35,6 +37,7 @@ from hasys.resources.postgresql.replication_decisions import (
     unacknowledged_commits,
 )
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
+from hasys.resources.postgresql.side_tasks import run_with_side_tasks
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.standby_observer import StandbyObserver
 from hasys.resources.postgresql.standby_selection import (
@@ -64,6 +67,8 @@ without one.
 """
 POSITION_UPDATE_SECONDS = 60.0
 """The interval at which the store is told the position that every failover candidate has reached."""
+CONFIRMED_NOTE_SECONDS = 2.0
+"""The interval at which the marker is told the position that the synchronous standbys have confirmed."""
 
 QUORUM_MAX_LAG_SECONDS = 5.0
 """The lag at which a standby leaves the quorum, because it would delay a failover."""
@@ -97,6 +102,8 @@ class SyncReplication:
         self.standbys = StandbySet()
         """The standbys that the store names."""
         self._noted_followers: tuple[str, ...] | None = None
+        self._confirmed = 0
+        """The highest position that the synchronous standbys were seen to confirm."""
         self._observer = StandbyObserver()
         self._stall: AckStall | None = None
         self._commit_samples: deque[CommitSample] = deque(maxlen=3)
@@ -117,6 +124,19 @@ class SyncReplication:
 
     async def run(self) -> None:
         """Manage the standby until cancelled. Raise ``QueryFailed`` if the server stops answering."""
+        await run_with_side_tasks(self._manage_forever, [self._note_confirmed_forever])
+
+    async def _note_confirmed_forever(self) -> NoReturn:
+        """Keep the position on disk that later shows whether a standby took over without commits that it once had."""
+        threads, noted = DiskThreadPool(), 0  # A write that hangs must not hold up the other calls of the replica.
+        while True:
+            await anyio.sleep(CONFIRMED_NOTE_SECONDS)
+            if (position := self._confirmed) > noted:
+                with suppress(OSError, PermanentError):
+                    await threads.run(note_confirmed, self._context.cluster, self._store.record.line, position)
+                    noted = position
+
+    async def _manage_forever(self) -> NoReturn:
         while True:
             try:
                 await self._reconcile_forever()
@@ -153,6 +173,8 @@ class SyncReplication:
                 await repair_access(self._context, self._peers())
                 self._config_error = await bypass_config_errors(self._context.server, self._context.settings)
             snapshot = await self._sync_names.query_replication_state()
+            if self.standbys.is_synchronous:
+                self._confirmed = max(self._confirmed, snapshot.get_acknowledged_lsn(self.standbys))
             if await self._has_settings_drift(snapshot):
                 if self.standbys.names or anyio.current_time() >= self._retry_at:  # Otherwise a repair has just failed.
                     await self._repair_drift(snapshot)

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import divergence
-from hasys.resources.postgresql.control_data import ControlData
+from hasys.resources.postgresql.control_data import ControlData, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.divergence import PreservationScope, WalSpan, diverged_spans, history_spans
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 
@@ -90,10 +90,8 @@ def test_commit_count_includes_prepared_and_excludes_hasys_transactions() -> Non
     )
 
 
-def count_commits_with(
-    directory: Path, script: str | None, *, checkpoint: int = 0, written: int | None = 1
-) -> int | None:
-    """Count the commits from the start of segment 1, with ``script`` standing in for ``pg_waldump``."""
+def create_cluster(directory: Path, script: str | None, written: int | None = 1) -> Any:
+    """Return a cluster that has segment 1 of timeline 2, with ``script`` standing in for ``pg_waldump``."""
     (directory / "pg_wal").mkdir()
     if written is not None:
         header = bytes(8) + (written * SEGMENT).to_bytes(8, "little")
@@ -101,7 +99,14 @@ def count_commits_with(
     if script is not None:
         (directory / "pg_waldump").write_text(f"#!/bin/sh\n{script}\n")
         (directory / "pg_waldump").chmod(0o755)
-    cluster: Any = SimpleNamespace(data=directory, command=lambda name: [str(directory / name)])
+    return SimpleNamespace(data=directory, command=lambda name: [str(directory / name)])
+
+
+def count_commits_with(
+    directory: Path, script: str | None, *, checkpoint: int = 0, written: int | None = 1
+) -> int | None:
+    """Count the commits from the start of segment 1."""
+    cluster = create_cluster(directory, script, written)
     control = ControlData("system", "in production", 2, checkpoint, 0, 0)
     return divergence.count_commits(cluster, control, [WalSpan(2, SEGMENT + 64)], SEGMENT)
 
@@ -134,3 +139,28 @@ def test_failover_is_not_synchronous_when_site_wrote_on_own_timeline() -> None:
     """Meanwhile the first site failed over locally, from a position just before the other site's fork."""
     spans = diverged_spans(history_spans({1: 1, 2: 9, 3: 60}, 104), history_spans({1: 1, 2: 9, 3: 50}, 4))
     assert not divergence.was_synchronous_failover(spans, ReplicaRecord(), primary(4, {1: 1, 2: 9, 3: 50}))
+
+
+ONE_COMMIT = f"echo '{COMMIT.format(8, 'COMMIT')}'"
+COMMIT_AFTER_CONFIRMED = f'case "$*" in *" -e "*) ;; *) {ONE_COMMIT};; esac'
+
+
+@pytest.mark.parametrize(
+    ("script", "timeline", "confirmed", "checkpoint", "expected"),
+    [
+        pytest.param(ONE_COMMIT, 2, 500, 0, True, id="a confirmed commit"),
+        pytest.param(ONE_COMMIT, 2, 64, 0, False, id="confirmed up to the fork"),
+        pytest.param(ONE_COMMIT, 1, 500, 0, False, id="confirmed on another timeline"),
+        pytest.param(COMMIT_AFTER_CONFIRMED, 2, 500, 200, False, id="only other records were confirmed"),
+        pytest.param(None, 2, 500, 200, True, id="unreadable WAL with a confirmed checkpoint"),
+        pytest.param(None, 2, 500, 0, False, id="unreadable WAL that may be a torn record"),
+        pytest.param(None, 2, 500, 900, False, id="unreadable WAL with a later checkpoint"),
+    ],
+)
+def test_commits_count_as_confirmed_only_before_the_noted_position(
+    tmp_path: Path, script: str | None, timeline: int, confirmed: int, checkpoint: int, expected: bool
+) -> None:
+    control = ControlData("system", "in production", 2, SEGMENT + checkpoint, 0, 0)
+    marker = ReplicaMarker(ReplicaMarkerKind.PRIMARY, timeline, confirmed=SEGMENT + confirmed)
+    cluster, span = create_cluster(tmp_path, script), WalSpan(2, SEGMENT + 64)
+    assert divergence.has_confirmed_commits(cluster, control, marker, span, SEGMENT) is expected

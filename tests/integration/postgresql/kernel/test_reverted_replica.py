@@ -8,8 +8,11 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.shell import run
+from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.integration.postgresql.kernel.divergence import ROWS_QUERY, rejoin
 from tests.integration.postgresql.kernel.environment import Environment, Node, create_environment
+from tests.integration.postgresql.kernel.quarantine_helpers import clear_quarantine, only_entry, query_data_dir
 from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
@@ -78,8 +81,13 @@ async def test_reverted_standby_cedes_to_a_former_primary_whose_server_is_stoppe
 
 
 async def test_reverted_primary_that_returns_after_a_failover_can_take_over_again(env: Environment) -> None:
+    """Its WAL ends before the fork even after a crash recovery, so pg_rewind finds nothing to remove."""
     primary, standby = env.primary, env.sync_standby
-    await boot_from(await snapshot_and_write(env, primary), primary)
+    snapshot = await snapshot_and_write(env, primary)
+    for _ in range(3):
+        await primary.query("select pg_switch_wal()")
+        await primary.query("update r set n = n")
+    await boot_from(snapshot, primary)
     await env.async_standby.power_off()
     await env.promote(standby)
     await primary.start_standby()
@@ -101,3 +109,21 @@ async def test_standby_that_was_unreachable_keeps_the_commits_that_its_primary_h
         await env.wait_until(lambda: standby.state is ReplicaState.BROKEN)
         assert has_message(str(standby.exits[-1]), "postgresql.primary_lost_commits")
         assert ReplicaState.REWINDING not in standby.states
+
+
+async def test_user_is_asked_about_commits_that_a_reverted_standby_took_over_without() -> None:
+    async with create_environment(2) as env:
+        await env.settle()
+        clear_quarantine(*env.nodes)
+        former, standby = env.primary, env.sync_standby
+        snapshot = await snapshot_and_write(env, standby)
+        position = await standby.query_value("select (pg_last_wal_receive_lsn() - '0/0')::bigint")
+        await env.wait_until(lambda: control_data.read_marker(former.cluster).confirmed >= position)
+        await former.power_off()
+        await boot_from(snapshot, standby)
+        await env.promote(standby)
+        await rejoin(former)
+        assert await former.rows() == []
+        assert await query_data_dir(only_entry(former).location / "data", ROWS_QUERY) == ",".join(map(str, ROWS))
+        assert [diverged.commits for diverged in former.quarantine.divergences.entries()] == [len(ROWS)]
+        assert "CommitsDropped" not in dict(former.events)
