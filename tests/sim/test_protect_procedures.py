@@ -39,6 +39,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings.layout import Layout, group_ref, layout_of
 from hasys.workflows.installation.modules import InstallPlan, plan_install
+from tests.support.cli.simulated_nodes import exited
 from tests.support.messages import has_message, pattern
 from tests.support.protection import (
     DIRECTORY,
@@ -303,8 +304,22 @@ def test_rollback_does_not_start_a_service_that_its_module_gave_to_another_node(
 
     first, second = (cluster.nodes.servers[name] for name in NODES)
     with pytest.raises(Refused, match=pattern("protect.rolled_back", node="n2")):
-        apply_or_roll_back(cluster.open_session(User()), PROFILE, GROUP, give_to_standby, NODES)
+        apply_or_roll_back(cluster.open_session(User()), PROFILE, GROUP, give_to_standby, lambda: "n2")
     assert cluster.settle() == State(in_systemd=("n2",))
+
+
+def test_rollback_does_not_take_a_standbys_own_server_for_the_service(cluster: ProtectionCluster) -> None:
+    async def run_command(node: str, command: Sequence[str]) -> pb.RunResult | None:
+        # The start succeeds, but the unit is still activating.
+        return exited() if node == "n1" and "systemctl start" in " ".join(command) else await usual(node, command)
+
+    usual, cluster.nodes.run_command = cluster.nodes.run_command, run_command
+    first, second = (cluster.nodes.servers[name] for name in NODES)
+    second.is_active = second.is_enabled = True
+    cluster.failing_steps = [("n2", "disable --now")]
+    with pytest.raises(Refused, match=pattern("protect.rolled_back", node="n1")):
+        run(cluster, protect_with_module)
+    assert first.is_active
 
 
 def protect_disk(session: Session) -> None:

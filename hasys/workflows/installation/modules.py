@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from itertools import product
@@ -341,6 +341,7 @@ async def execute_install(
     on_progress: ProgressCallback = ignore_progress,
     on_applied: ProgressCallback = ignore_progress,
     on_warning: ProgressCallback = ignore_progress,
+    on_given_back: Callable[[str], None] = lambda node: None,
 ) -> None:
     """Create the volume, prepare the servers, apply the manifest, and wait until its objects run.
 
@@ -348,6 +349,7 @@ async def execute_install(
     off only after a dry run of your own. ``on_applied`` receives a line for each object.
 
     If an installation fails or is interrupted, the service is given back as it was, and the error says what was done.
+    ``on_given_back`` then receives the node that has the current data.
     """
     manifests = load_manifest(plan.definition, plan.manifest)
     group = _group_name(manifests)
@@ -419,7 +421,7 @@ async def execute_install(
             if tracked.superseded is not None:
                 raise
             result = await finish_despite_cancellation(
-                _recover(cluster, undo, tracked, error, repeat if is_on_volume else "")
+                _recover(cluster, undo, tracked, error, repeat if is_on_volume else "", on_given_back)
             )
             if isinstance(error, Refused):
                 raise Refused(concat(error, "\n", result)) from None
@@ -470,8 +472,9 @@ async def _stopped(cluster: Client, group: str, node: str, timeout: float) -> As
 
 
 async def _recover(
-    cluster: Client, undo: rollback.Undo, tracked: TrackedCommand, error: BaseException, repeat: str
-) -> str:
+    cluster: Client, undo: rollback.Undo, tracked: TrackedCommand, error: BaseException, repeat: str,
+    on_given_back: Callable[[str], None],
+) -> str:  # fmt: skip
     """Give the service back where that is safe, and return a description of its state.
 
     ``repeat`` is the command that continues if the data may already be on a new volume, and otherwise empty.
@@ -492,7 +495,9 @@ async def _recover(
         if may_still_start or (exists and undo.has_managed_data):
             tracked.is_finished = True
             return rollback.describe_kept_group(group)
-        return (await rollback.give_back(cluster, undo, tracked))[1]
+        handback, summary = await rollback.give_back(cluster, undo, tracked)
+        on_given_back(handback.holder)
+        return summary
     except HasysError as second_error:
         return msg(
             "module_install.undo_impossible",

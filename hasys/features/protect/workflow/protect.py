@@ -56,7 +56,6 @@ from hasys.workflows.new_services.directory import allows_split_brain
 from hasys.workflows.node_calls import (
     call_step,
     reachable_servers,
-    run_on_node,
 )
 from hasys.workflows.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
@@ -274,21 +273,19 @@ async def take_over_units(cluster: Client, node: str, profile: ServiceProfile) -
 
 async def roll_back(
     cluster: Client, profile: ServiceProfile, group: str, timeout: float, on_warning: ProgressCallback,
-    undone_on: Sequence[str] = (),
+    holder: str = "",
 ) -> str:  # fmt: skip
     """Undo a failed or interrupted attempt to protect a service, and return the node on which the service now runs.
 
-    ``undone_on`` are the nodes of a module, whose installation may already have given the service to one of them.
+    ``holder`` is the node to which the installation of a module has already given the service, if it has.
     """
 
     async def make_plan() -> UnprotectPlan:
         await wait_for_abandoned_steps(cluster, (*profile.units, *(disk.device for disk in profile.disks)), timeout)
         if await find_group(cluster, group) is not None or Undo.load(await find_interrupted(cluster, group)):
             return await plan_unprotect(cluster, group)
-        for node in undone_on:  # If the group has moved, the first node no longer has the current data.
-            if not (await run_on_node(cluster, node, ["systemctl", "is-active", "-q", "--", profile.unit])).exit_code:
-                return UnprotectPlan(replace(initial, holder=node, nodes=(node,)))
-        return UnprotectPlan(initial)
+        # If the group has moved, the first node no longer has the current data.
+        return UnprotectPlan(replace(initial, holder=holder, nodes=(holder,)) if holder else initial)
 
     initial, enable = _initial_state(profile, group), profile.is_enabled
     handback = await carry_out(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 
 from hasys.features.protect.workflow.disks import check_links, check_standbys
 from hasys.features.protect.workflow.jobs import add_jobs, wait_for_runs
@@ -69,14 +70,14 @@ def create_from_module(
         shown, plan = plan.warnings, plan_again()
         for line in (line for line in plan.warnings if line not in shown):
             session.on_warning(line)
+    holders = [""]
+    install = partial(_install, session, group, plan, holders.append)
     with group.change_settings():
-        if plan.values.get("data") in (
-            "volume",
-            "disk",
-        ):  # The data may have moved, so only the module knows what is safe.
-            _install(session, group, plan)
+        # The data may have moved, so only the module knows what is safe.
+        if plan.values.get("data") in ("volume", "disk"):
+            install()
         else:
-            apply_or_roll_back(session, group.profile, group.name, lambda: _install(session, group, plan), plan.nodes)
+            apply_or_roll_back(session, group.profile, group.name, install, lambda: holders[-1])
     on_installed(plan)
     verify(session, group.name, group.proof, group.address)
 
@@ -93,12 +94,13 @@ def _is_confirmed(session: Session, group: NewGroup) -> bool:
     return is_confirmed
 
 
-def _install(session: Session, group: NewGroup, plan: InstallPlan) -> None:
+def _install(session: Session, group: NewGroup, plan: InstallPlan, on_given_back: Callable[[str], None]) -> None:
     source, timeout, on_progress, on_warning = plan.nodes[0], session.timeout, session.on_progress, session.on_warning
     session.run(lambda cluster: wait_for_runs(cluster, group.name, source, group.jobs, on_progress))
     session.run(
         lambda cluster: execute_install(
-            cluster, plan, timeout, dry_run_first=False, on_progress=on_progress, on_warning=on_warning
+            cluster, plan, timeout, dry_run_first=False, on_progress=on_progress, on_warning=on_warning,
+            on_given_back=on_given_back,
         )
-    )
+    )  # fmt: skip
     session.run(lambda cluster: add_jobs(cluster, group.name, source, group.jobs, timeout, on_warning))

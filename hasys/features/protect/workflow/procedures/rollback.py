@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
 from hasys.features.protect.workflow.procedures.session import Session
@@ -15,9 +15,13 @@ from hasys.workflows.tracking import Superseded
 
 
 def apply_or_roll_back(
-    session: Session, profile: ServiceProfile, group: str, apply: Callable[[], None], undone_on: Sequence[str] = ()
-) -> None:
-    """Call ``apply``. If it fails or is interrupted, return the service to systemd. See :func:`roll_back`."""
+    session: Session, profile: ServiceProfile, group: str, apply: Callable[[], None],
+    get_holder: Callable[[], str] = str,
+) -> None:  # fmt: skip
+    """Call ``apply``. If it fails or is interrupted, return the service to systemd.
+
+    ``get_holder`` then returns the ``holder`` for :func:`roll_back`.
+    """
     # The prompt may have waited for long, and a rollback must not delete a group that another user has created since.
     for name in profile.units:
         session.run(partial(check_not_protected, unit=name, group=group))
@@ -32,7 +36,7 @@ def apply_or_roll_back(
         try:
             node = session.run(
                 lambda cluster: finish_despite_cancellation(
-                    roll_back(cluster, profile, group, session.timeout, session.on_warning, undone_on)
+                    roll_back(cluster, profile, group, session.timeout, session.on_warning, get_holder())
                 )
             )
         except HasysError as failure:
