@@ -49,6 +49,7 @@ LATER_STEPS: set[object] = {
     pg.inspect_entry,
     pg.repair_settings,
     service_steps.check_guest_host,
+    service_steps.check_settings,
     service_steps.copied_holds,
     service_steps.find_data_risks,
     service_steps.move_guest,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -14,7 +15,13 @@ import pytest
 
 from hasys.features.protect.steps.proof import mosquitto_durability, risky_settings
 from hasys.features.protect.steps.proof.redis_durability import Server, check_redis
-from hasys.features.protect.steps.proof.setting_changes import FileEdit, Risk, SettingChange, changing
+from hasys.features.protect.steps.proof.setting_changes import (
+    FileEdit,
+    Risk,
+    SettingChange,
+    changing,
+    describe_remaining,
+)
 from hasys.features.protect.steps.services.processes import PIDS_PROPERTY
 from hasys.lab import database
 from hasys.model.errors import Refused
@@ -155,6 +162,16 @@ def test_risk_stays_if_the_change_would_not_apply_on_every_node(redis: Redis) ->
         list(check_redis("redis.service", "", [redis.client.endpoint], [])),  # The password is unknown.
     ):
         assert [(risk.loses_data, risk.change) for risk in risks] == [(True, None)]
+
+
+@needs_redis
+def test_redis_whose_file_is_not_replicated_is_an_obstacle_until_the_user_changes_it(redis: Redis) -> None:
+    [obstacle] = describe_remaining(redis.check(objects=[])).obstacles
+    assert re.search(pattern("risk.set_everywhere", lines="appendonly yes, appendfsync always"), obstacle)
+    for setting in (("appendonly", "yes"), ("appendfsync", "always")):
+        redis.client.send("CONFIG", "SET", *setting)
+    redis.client.send("CONFIG", "REWRITE")
+    assert redis.check(objects=[]) == []
 
 
 # ------------------------------------------------------------ Mosquitto, and files

@@ -326,6 +326,7 @@ _REPLIES: dict[str, object] = {
     **{f"volume {step}": {} for step in ("make", "first", "may_extend", "extend")},
     **{f"service {step}": [] for step in ("sockets", "sample-files", "check-writes")},
     **{f"service {step}": {"is": "Findings"} for step in ("check-replicable", "copied-holds")},
+    "service check-settings": {},
     "service plan-preparation": {"node": "n2"},
     "volume reservation": {"risk": ""},
     "volume unreserve": True,

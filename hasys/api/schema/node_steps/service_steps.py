@@ -75,6 +75,11 @@ def find_data_risks(group: str) -> Mapping[str, Findings]:
     """Describe, for each running unit of a group, the settings with which it can lose acknowledged data."""
 
 
+@step("node service check-settings", abridge=_fewer_findings)
+def check_settings(units: tuple[str, ...], is_streaming: bool) -> Findings:
+    """Describe how running units can lose acknowledged data. A setting with a known remedy is an obstacle."""
+
+
 @step("node service view-disk")
 def view_disk(disk: DataDisk) -> DiskView:
     """Describe a disk that another node has mounted, or is about to mount."""

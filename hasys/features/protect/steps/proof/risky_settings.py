@@ -32,6 +32,7 @@ from hasys.features.protect.steps.proof.setting_changes import (
     Risk,
     SettingChange,
     advise_line,
+    describe_remaining,
     risk_of_setting,
 )
 from hasys.features.protect.steps.proof.web_sites import WEB_SERVERS, tomcat_directories
@@ -99,7 +100,7 @@ def find_risks(
     for _, risk in find_unit_risks(units, objects, is_streaming=is_streaming):
         # A node with other settings could start from other files, such as Redis from an old snapshot.
         is_local = risk.change is not None and risk.change.file and not _is_replicated(risk.change.file, objects)
-        yield replace(risk, change=None) if is_local else risk
+        yield replace(risk, change=None, manual_change=risk.change) if is_local else risk
     yield from _check_own_address(objects)
     yield from _check_lookups(units)
 
@@ -146,6 +147,12 @@ def describe_data_risks(config: NodeConfig, group: str) -> Mapping[str, Findings
             problems.setdefault(unit, []).append(risk.problem)
     advice = msg("risk.see_doctor", "for the fix, run 'hasys doctor' on {node}", node=config.name)
     return {unit: Findings(warnings=(*lines[:MAX_NAMES], advice)) for unit, lines in problems.items()}
+
+
+def check_settings(units: Sequence[str], is_streaming: bool) -> Findings:
+    """Describe how the units can lose data, for a command that cannot change their settings."""
+    found = find_unit_risks({unit: show_unit(unit) for unit in units}, (), is_streaming=is_streaming)
+    return describe_remaining(risk for _, risk in found if risk.loses_data)
 
 
 def _check_servers(unit: str, status: UnitStatus, facts: ProcessFacts, *, is_streaming: bool) -> Iterator[Risk]:

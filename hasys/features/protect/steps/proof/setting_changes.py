@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
+from hasys.model.service_protection import Findings
 from hasys.util.files import PUBLIC_MODE, read_regular, replace_file
 
 HEADING = "# Set by 'hasys protect', so that a failover loses no acknowledged change."
@@ -49,6 +50,28 @@ class Risk:
     """Whether acknowledged changes are at stake. ``hasys status`` shows such a risk for as long as it exists."""
     change: SettingChange | None = None
     """What removes the risk, if hasys knows that. Several risks can share one."""
+    manual_change: SettingChange | None = None
+    """What would remove the risk, but only the user can do on every node."""
+
+
+def describe_remaining(risks: Iterable[Risk]) -> Findings:
+    """Describe risks that hasys will not remove. Those whose remedy it knows are obstacles."""
+    warnings: list[str] = []
+    advice: dict[SettingChange, list[str]] = {}
+    for risk in risks:
+        change = risk.change or risk.manual_change
+        (advice.setdefault(change, []) if change else warnings).append(concat(risk.problem, "; ", risk.fix))
+    obstacles = (join_texts("\n", [*lines, _describe_manual(change)]) for change, lines in advice.items())
+    return Findings(tuple(obstacles), tuple(warnings))
+
+
+def _describe_manual(change: SettingChange) -> str:
+    if change.file is None:
+        return change.describe()
+    return msg(
+        "risk.set_everywhere", "then make sure that {path} has these lines on every node: {lines}",
+        path=change.file, lines=", ".join(change.lines),
+    )  # fmt: skip
 
 
 def risk_of_setting(unit: str, setting: str, fix: str, change: SettingChange | None) -> Risk:

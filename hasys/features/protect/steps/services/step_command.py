@@ -17,7 +17,7 @@ from hasys.directories.storage.metadata_removal import not_released_error
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.features.protect.steps.guests import relocation
 from hasys.features.protect.steps.guests.host import check_host
-from hasys.features.protect.steps.proof.risky_settings import describe_data_risks
+from hasys.features.protect.steps.proof.risky_settings import check_settings, describe_data_risks
 from hasys.features.protect.steps.services import disk_handover, job_steps, path_changes
 from hasys.features.protect.steps.services.disk_search import view_disk
 from hasys.features.protect.steps.services.handback import hand_back, remove_metadata_of
@@ -99,6 +99,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
             service_steps.forget.handled_by(forget),
             service_steps.copied_holds.handled_by(copied_holds),
             service_steps.find_data_risks.handled_by(partial(describe_data_risks, config)),
+            service_steps.check_settings.handled_by(check_settings),
             service_steps.view_disk.handled_by(view_disk),
             service_steps.take_disk.handled_by(disk_handover.take_over),
             service_steps.check_guest_host.handled_by(check_host),
