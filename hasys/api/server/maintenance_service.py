@@ -25,7 +25,7 @@ from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
 from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import encode_codes, msg
-from hasys.model.errors import Conflict, NotFound, Refused, TimedOut, Unavailable
+from hasys.model.errors import Conflict, HasysError, NotFound, Refused, TimedOut, Unavailable
 from hasys.store import cluster_policy
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.leader.decision_writer import cluster_event
@@ -383,10 +383,14 @@ class MaintenanceService:
                     msg("feature.site_yield", "yielding to another site"), cluster_level.SITE_TAKEOVER
                 )
             )
-        successor = self._engine.yield_to_site()
-        with suppress(OSError):  # The user is then asked once more. An await would let this process stop first.
-            DivergenceIndex(self._config.data_dir).note_yield(now().seconds)
-        return api_pb2.YieldSiteResponse(to=successor)
+        index = DivergenceIndex(self._config.data_dir)
+        with suppress(OSError):  # The user is then asked once more. After the yield, this process may stop at once.
+            await asyncio.to_thread(index.note_yield, now().seconds)
+        try:
+            return api_pb2.YieldSiteResponse(to=self._engine.yield_to_site())
+        except HasysError:
+            await asyncio.to_thread(index.note_yield, 0)  # Nothing was given up.
+            raise
 
     async def resolve_divergence(
         self, request: api_pb2.ResolveDivergenceRequest, call: CallContext
