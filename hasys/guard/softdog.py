@@ -11,6 +11,8 @@ from pathlib import Path
 from hasys.linux.procfs import read_value
 from hasys.util.files import path_exists
 
+INTEL_TCO = "iTCO_wdt"
+"""The identity of a watchdog that resets only at its second expiry. A hypervisor can disable that reset invisibly."""
 CLASS_DIR = Path("/sys/class/watchdog")
 DEVICE_DIR = Path("/dev")
 

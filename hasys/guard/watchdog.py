@@ -43,8 +43,6 @@ ARM_RETRY_SECONDS = 10.0
 """The interval between attempts to arm a watchdog that could not be armed."""
 MODPROBE_TIMEOUT_SECONDS = 10.0
 """The time limit for loading the driver."""
-INTEL_TCO = "iTCO_wdt"
-"""The identity of a watchdog that resets only at its second expiry. A hypervisor can disable that reset invisibly."""
 _GETSUPPORT, _SETTIMEOUT, _GETTIMEOUT = 0x80285700, 0xC0045706, 0x80045707
 _MAGICCLOSE = 0x0100
 _INFO = struct.Struct("II32s")
@@ -228,7 +226,7 @@ class WatchdogManager:
             return 0.0
         if self._softdog is not None:
             return max(self._device.timeout, self._softdog.timeout)
-        return self._device.timeout * (2 if self._device.identity == INTEL_TCO else 1)
+        return self._device.timeout * (2 if self._device.identity == softdog.INTEL_TCO else 1)
 
     @property
     def hold_refusal_reason(self) -> str:
@@ -368,7 +366,7 @@ class WatchdogManager:
             return
         self._arm_softdog_beside(device, held=held)
         is_in_service = held and inherited_fd is not None  # An upgrade must not stop the groups.
-        if device.identity == INTEL_TCO and self._softdog is None and not is_in_service and find_hypervisor():
+        if device.identity == softdog.INTEL_TCO and self._softdog is None and not is_in_service and find_hypervisor():
             with suppress(OSError):
                 device.disarm()
             self._mark_unavailable(

@@ -20,7 +20,6 @@ from hasys.guard import softdog
 from hasys.guard.address_filter import check_kernel_support
 from hasys.guard.arbiter_disk import ArbiterDevice, ArbiterSlot
 from hasys.guard.nft import Nft, NftError, NftUnavailable
-from hasys.guard.watchdog import INTEL_TCO
 from hasys.linux import cgroup, syscalls
 from hasys.linux.procfs import read_value
 from hasys.model.advised_commands import shell_word
@@ -189,7 +188,7 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
             ),
             fix,
         )
-    if identity == INTEL_TCO and softdog.find_device() is None:
+    if identity == softdog.INTEL_TCO and softdog.find_device() is None:
         detail = msg("doctor.watchdog_lacks_softdog", "iTCO_wdt resets late or never, and softdog is not loaded")
         fix = msg("doctor.load_softdog", "install the kernel module softdog, and restart hasys on this node")
         return Finding(WARN, "watchdog", detail, fix)

@@ -12,7 +12,8 @@ import pytest
 
 from hasys.config import WatchdogConfig
 from hasys.guard import softdog
-from hasys.guard.watchdog import INTEL_TCO, WatchdogCallbacks, WatchdogManager, load_driver
+from hasys.guard.softdog import INTEL_TCO
+from hasys.guard.watchdog import WatchdogCallbacks, WatchdogManager, load_driver
 from tests.proofs import proves
 from tests.support.guard.fakes import FakeWatchdog, GuardHarness
 from tests.support.messages import has_message
