@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import math
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -26,6 +25,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExporter
 from opentelemetry.sdk.trace.id_generator import IdGenerator
 
 from hasys.api.schema.failover_timeline import Timeline
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import (
     ALL_METRICS,
@@ -151,7 +151,8 @@ class Exporter:
         """Record the metrics and the trace of a group's completed move."""
         attributes = {"group": timeline.group, "what": timeline.kind}
         if timeline.ended_at is not None:
-            if _is_failover(timeline) and time.time() - timeline.start_ns / 1e9 - timeline.ended_at < LATE_SECONDS:
+            age = (now().ToNanoseconds() - timeline.start_ns) / 1e9 - timeline.ended_at
+            if _is_failover(timeline) and age < LATE_SECONDS:
                 self._failovers[timeline.group] += 1
             self._event_instruments[FAILOVERS.name].record(
                 timeline.ended_at, {**attributes, "served": str(timeline.succeeded).lower()}
