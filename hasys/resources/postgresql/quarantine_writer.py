@@ -19,7 +19,7 @@ from hasys.resources.postgresql import data_copy_for_admin_inspection, data_dire
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.divergence import WalSpan
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util.files import sync_directory
+from hasys.util.files import path_exists, sync_directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class QuarantineWriter:
 
     def move_relation_files(self, reason: str, files: Sequence[Path], instructions: str) -> None:
         """Take files out of the data directory and its tablespaces. Only those on another file system need space."""
-        device = (self._parent if self._parent.exists() else self._parent.parent).stat().st_dev
+        device = (self._parent if path_exists(self._parent) else self._parent.parent).stat().st_dev
         size = sum(disk_usage(file) for file in files if file.stat().st_dev != device)
         with self._new_entry(self.cluster.data, reason, size) as location:
             for file in files:
