@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 
-from hasys.api.schema.virtual_ip_interfaces import interface_on, is_network_lost
+from hasys.api.schema.virtual_ip_interfaces import interface_on, is_network_lost, list_virtual_ips
 from hasys.config import Member
 from hasys.linux.netlink import Link, RouteNetlink
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -55,8 +55,8 @@ class OwnLinks:
         """Return the faults of the links that keep each group from starting on this server."""
         found = {}
         for group in (obj.group for obj in objects if obj.HasField("group")):
-            own = (obj for obj in objects if obj.virtual_ip.metadata.group == group.metadata.name)
-            faults = [self._describe_link(name) for name in sorted(_list_service_interfaces(own, node))]
+            interfaces = _list_service_interfaces(objects, node, group.metadata.name)
+            faults = [self._describe_link(name) for name in sorted(interfaces)]
             if is_network_lost(group.spec.network, [bool(fault) for fault in faults]):
                 found[group.metadata.name] = join_texts("; ", filter(None, faults))
         return found
@@ -102,8 +102,8 @@ def require_working_link(
         raise Refused(problem)
 
 
-def _list_service_interfaces(objects: Iterable[pb.Object], node: str) -> set[str]:
-    return {interface_on(obj.virtual_ip.spec, node) for obj in objects if obj.HasField("virtual_ip")} - {""}
+def _list_service_interfaces(objects: Iterable[pb.Object], node: str, group: str = "") -> set[str]:
+    return {interface_on(spec, node) for spec in list_virtual_ips(objects, group)} - {""}
 
 
 def _canonical(address: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.protobuf_time_conversion import seconds
@@ -62,3 +62,8 @@ def keep_replication_settings(spec: pb.PostgreSQLSpec, stored: pb.PostgreSQLSpec
         spec.max_lag.CopyFrom(stored.max_lag)
     if stored.HasField("remote_synchronous") and not spec.HasField("remote_synchronous"):
         spec.remote_synchronous = stored.remote_synchronous
+
+
+def list_backup_settings(resources: Iterable[object]) -> list[pb.PostgreSQLBackup]:
+    """Return the backup settings of the databases among resources of any kind."""
+    return [resource.spec.backup for resource in resources if isinstance(resource, pb.PostgreSQL)]

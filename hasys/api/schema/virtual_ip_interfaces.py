@@ -41,3 +41,9 @@ def list_monitored_interfaces(resources: Iterable[object], node: str) -> set[str
 def is_network_lost(network: pb.GroupNetwork, lost: Sequence[bool]) -> bool:
     """Return whether a group has lost its network on a node. ``lost`` has an entry for each of its interfaces."""
     return network.lost != pb.GroupNetwork.Never and any(lost) and (all(lost) or network.lost != pb.GroupNetwork.All)
+
+
+def list_virtual_ips(objects: Iterable[pb.Object], group: str = "") -> list[pb.VirtualIPSpec]:
+    """Return the virtual IPs among objects of any kind, or only those of one group."""
+    addresses = (obj.virtual_ip for obj in objects if obj.HasField("virtual_ip"))
+    return [address.spec for address in addresses if group in ("", address.metadata.group)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from anyio import to_thread
 
+from hasys.api.schema.kinds import virtual_ip
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.observation.own_links import require_working_link
@@ -15,4 +16,4 @@ async def require_connected_leader(config: NodeConfig, machine: ClusterStateMach
     """Raise ``Refused`` if this leader is unplugged. One that was elected by others has a link to them."""
     if len(engine.status().voters) == 1:
         members = [member_from_proto(obj.node.metadata.name, obj.node.spec) for obj in machine.list("Node")]
-        await to_thread.run_sync(require_working_link, config.me, members, machine.list("VirtualIP"))
+        await to_thread.run_sync(require_working_link, config.me, members, machine.list(virtual_ip.KIND.name))

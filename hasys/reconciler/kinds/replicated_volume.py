@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.linux.disks.device import number_of
@@ -13,7 +14,7 @@ from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.monitoring.volume_metrics import VolumeMetrics
 from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
-from hasys.reconciler.replicas.volume_handlers import HandlerUpgrade
+from hasys.reconciler.replicas.volume_handlers import HandlerUpgrade, LocalVolume
 from hasys.reconciler.replicas.volumes import VolumeRecord
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.kind_registration import DRBD, GET_RECORD, NEEDS_MAJORITY
@@ -76,6 +77,16 @@ class VolumeRecordManager(ReplicaManager):
                 record.keeper.on_policy_change()
 
 
+def list_local_volumes(node: str, cache: ObjectCache) -> list[LocalVolume]:
+    return [
+        LocalVolume(ref_of(resource), resource.metadata.uid, resource.spec.drbd_resource, resource.spec.device)
+        for name, group in cache.groups.items()
+        if any(candidate.name == node for candidate in group.spec.nodes)
+        for resource in cache.resources(name).values()
+        if isinstance(resource, pb.ReplicatedVolume)
+    ]
+
+
 async def wire(agent: Components) -> None:
     def is_mounted(volume: Resource) -> bool:
         assert isinstance(volume, pb.ReplicatedVolume)
@@ -95,4 +106,7 @@ async def wire(agent: Components) -> None:
     )
     metrics = VolumeMetrics(agent.node, agent.cache, DrbdAdmin().status)
     agent.metric_sources.append(metrics.add_metrics)
-    agent.start(metrics, HandlerUpgrade(agent.node, agent.cache, DrbdAdmin(), agent.reporter.record_event))
+    agent.start(
+        metrics,
+        HandlerUpgrade(partial(list_local_volumes, agent.node, agent.cache), DrbdAdmin(), agent.reporter.record_event),
+    )

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import anyio
 
@@ -13,12 +14,9 @@ from hasys.model import drbd_fencing
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import CONFIG_DIR, from_resource_file
 from hasys.model.errors import HasysError
-from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.util.async_commands import run_abandonable
 from hasys.util.files import path_exists, read_regular, replace_file
-from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
@@ -26,13 +24,25 @@ INTERVAL_SECONDS = 10.0
 BACKUP_SUFFIX = ".before-handler"
 
 
+class LocalVolume(NamedTuple):
+    """A volume that has a replica on this node."""
+
+    ref: Ref
+    uid: str
+    resource: str
+    device: str
+
+
 class HandlerUpgrade:
     """Examines each local volume once for each start of the agent, at a time when its replicas are in sync."""
 
     def __init__(
-        self, node: str, cache: ObjectCache, drbd: DrbdAdmin, record_event: Callable[[str, Ref, int, str], None]
+        self,
+        list_volumes: Callable[[], Sequence[LocalVolume]],
+        drbd: DrbdAdmin,
+        record_event: Callable[[str, Ref, int, str], None],
     ) -> None:
-        self._node, self._cache, self._drbd, self._record_event = node, cache, drbd, record_event
+        self._list_volumes, self._drbd, self._record_event = list_volumes, drbd, record_event
         self._examined: set[str] = set()
 
     async def run(self) -> None:
@@ -41,30 +51,23 @@ class HandlerUpgrade:
             await self.examine_volumes()
 
     async def examine_volumes(self) -> None:
-        volumes = [
-            resource
-            for name, group in self._cache.groups.items()
-            if any(candidate.name == self._node for candidate in group.spec.nodes)
-            for resource in self._cache.resources(name).values()
-            if isinstance(resource, pb.ReplicatedVolume) and resource.metadata.uid not in self._examined
-        ]
-        for volume in volumes:
-            if await self._is_in_sync(volume.spec):
-                self._examined.add(volume.metadata.uid)
+        for volume in self._list_volumes():
+            if volume.uid not in self._examined and await self._is_in_sync(volume):
+                self._examined.add(volume.uid)
                 try:
                     await self._upgrade(volume)
                 except (HasysError, OSError) as e:  # The doctor and 'hasys data status' report the missing handler.
-                    log.warning("cannot add the fence-peer handler to %s: %s", volume.spec.drbd_resource, e)
+                    log.warning("cannot add the fence-peer handler to %s: %s", volume.resource, e)
 
-    async def _is_in_sync(self, spec: pb.ReplicatedVolumeSpec) -> bool:
+    async def _is_in_sync(self, volume: LocalVolume) -> bool:
         try:
-            replicas = (await self._drbd.status(spec.drbd_resource, spec.device)).replicas
+            replicas = (await self._drbd.status(volume.resource, volume.device)).replicas
         except HasysError:
             return False
         return bool(replicas) and all(peer.is_in_sync for peer in replicas)
 
-    async def _upgrade(self, volume: pb.ReplicatedVolume) -> None:
-        resource, device = volume.spec.drbd_resource, volume.spec.device
+    async def _upgrade(self, volume: LocalVolume) -> None:
+        resource, device = volume.resource, volume.device
         file = CONFIG_DIR / f"{resource}.res"
         if await self._drbd.waits_for_hold(resource, device) is not False:
             return
@@ -89,7 +92,7 @@ class HandlerUpgrade:
             path=file,
             backup=backup,
         )
-        self._record_event("SettingsChanged", ref_of(volume), 0, cause)
+        self._record_event("SettingsChanged", volume.ref, 0, cause)
 
 
 def _write(path: Path, text: str) -> None:

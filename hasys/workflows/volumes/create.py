@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import Invalid
-from hasys.api.schema.kinds import wrap
+from hasys.api.schema.kinds import virtual_ip, wrap
 from hasys.api.schema.node_steps import volume_steps
 from hasys.api.schema.node_steps.volume_steps import HostFacts
+from hasys.api.schema.virtual_ip_interfaces import list_virtual_ips
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.drbd_volume_config import (
     IMAGE_DIR,
@@ -307,7 +308,7 @@ async def replication_addresses(
         item.node.metadata.name: item.node.spec.addresses for item in (await cluster.list("Node")).objects
     }
     candidates = list_candidates({node: node_addresses[node] for node in replies}, request.addresses)
-    stored = [item.virtual_ip.spec.address for item in (await cluster.list("VirtualIP")).objects]
+    stored = [spec.address for spec in list_virtual_ips((await cluster.list(virtual_ip.KIND.name)).objects)]
     unrouted = {node: reply.get("unrouted") for node, reply in replies.items()}
     reasons = [explain_shared(each, unrouted, [*stored, *request.virtual_ips]) for each in candidates]
     if "" in reasons:

@@ -14,6 +14,7 @@ from hasys.model import drbd_fencing
 from hasys.model.drbd_status import Volume
 from hasys.model.drbd_volume_config import render_resource_file
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
+from hasys.reconciler.kinds.replicated_volume import list_local_volumes
 from hasys.reconciler.replicas import volume_handlers
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.v1 import objects_pb2 as pb
@@ -43,7 +44,7 @@ class Node(DrbdAdmin):
         volume = pb.ReplicatedVolume(metadata={"name": "data", "group": "db"}, spec={"drbd_resource": "data"})
         cache = ObjectCache()
         cache.apply(WatchBatch([(wrap(group), False), (wrap(volume), False)], synced=True))
-        self.upgrade = volume_handlers.HandlerUpgrade("n2", cache, self, self.record_event)
+        self.upgrade = volume_handlers.HandlerUpgrade(lambda: list_local_volumes("n2", cache), self, self.record_event)
 
     async def status(self, resource: str, device: str) -> Volume:
         return Mock(replicas=[Mock(is_in_sync=self.is_in_sync)])

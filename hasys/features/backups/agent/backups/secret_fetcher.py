@@ -10,6 +10,7 @@ import sys
 
 import anyio
 
+from hasys.api.schema.postgresql_replication import list_backup_settings
 from hasys.config import NodeConfig
 from hasys.features.backups.database_location import uses_group_repository
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
@@ -54,10 +55,7 @@ class SecretFetcher:
 
     async def _lacks_database_config(self, group: pb.Group) -> bool:
         name = group.metadata.name
-        backups = [
-            item.spec.backup for item in self._cache.stored_resources(name).values() if isinstance(item, pb.PostgreSQL)
-        ]
-        for backup in backups:
+        for backup in list_backup_settings(self._cache.stored_resources(name).values()):
             is_generated = backup.config and uses_group_repository(backup, group.spec.backup.repository, name)
             if is_generated and not await anyio.Path(backup.config).exists():
                 return True
