@@ -139,6 +139,7 @@ WITHOUT_SCENARIO = {
         postgresql backup setup, postgresql config reset, postgresql config set, postgresql config share,
         postgresql pooler, quarantine delete, resolve, uninstall, volume connect, volume remove, witness remove""",
     "is a process, a front end of other commands, or one step of another command": """
+        quarantine resolve,
         agent run, command-files, guard run, guard stand-in, health run, manager notifier run, manager run,
         manager standby, menu, node backup-setup, node hand-over, node job, node run, node service, node volume,
         store hold, store run, recover, telemetry run, top, witness run, witness serve""",

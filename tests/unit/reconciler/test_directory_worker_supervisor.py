@@ -257,7 +257,7 @@ async def test_worker_is_promoted_after_a_spec_change_has_canceled_the_first_ord
     assert [type(message) for message in supervisor._connection.received] == [control_protocol.Promote]
 
 
-@pytest.mark.parametrize(("operation", "is_flushing", "seconds"), [("op", True, 10), ("op", False, 0), ("", True, 0)])
+@pytest.mark.parametrize(("operation", "is_flushing", "seconds"), [("op", True, 20), ("op", False, 0), ("", True, 0)])
 async def test_only_a_requested_move_waits_for_the_flush(supervisor, operation, is_flushing, seconds):
     supervisor._context.cache.groups["shop"] = pb.Group(status={"assignment": {"node": "n2", "operation": operation}})
     supervisor.state, supervisor._spare = control_protocol.State(Role.WRITING, is_flushing=is_flushing), AsyncMock()
@@ -267,7 +267,7 @@ async def test_only_a_requested_move_waits_for_the_flush(supervisor, operation, 
     assert anyio.current_time() - began == pytest.approx(seconds, abs=0.1)
 
 
-@pytest.mark.parametrize(("operation", "loading", "seconds"), [("op", 5, 5), ("op", 50, 10), ("", 5, 2)])
+@pytest.mark.parametrize(("operation", "loading", "seconds"), [("op", 5, 5), ("op", 50, 20), ("", 5, 2)])
 async def test_requested_move_waits_longer_for_the_next_worker(supervisor, operation, loading, seconds):
     supervisor._context.cache.groups["shop"] = pb.Group(status={"assignment": {"node": "n2", "operation": operation}})
     began = anyio.current_time()

@@ -39,7 +39,7 @@ def create_driver(san: FakeSan, monkeypatch: pytest.MonkeyPatch) -> tuple[Shared
     context = DriverContext(ResourceInstance("n1", "web", "disk", 1), AsyncMock(), Mock(), record_event)
     spec = pb.SharedDiskSpec(device=DEVICE, mount_point="/srv/data")
     spec.mount_timeout.FromSeconds(100)
-    monkeypatch.setattr("hasys.resources.application.output_files.tail", lambda file: "")
+    monkeypatch.setattr("hasys.resources.application.output_files.redacted_tail", lambda file: "")
     return SharedDiskDriver(context, spec, Mock(), san), record_event
 
 

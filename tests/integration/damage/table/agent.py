@@ -418,7 +418,7 @@ FILES = [
     ),
     *record_files(
         "postgresql/main.unlogged",
-        (f"{_POSTGRESQL}/unlogged_table_preservation.py:hide_init_forks",),
+        (f"{_POSTGRESQL}/unlogged_table_preservation.py:hide_complete_relations",),
         _hide_forks,
         lambda root: unlogged.has_hidden_forks(_stopped_primary(root)),
     ),
