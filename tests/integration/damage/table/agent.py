@@ -231,7 +231,8 @@ def _stopped_primary(root: Path) -> Any:
 def _hide_forks(root: Path, _: int) -> None:
     cluster = _stopped_primary(root)
     (cluster.data / "base/1").mkdir(parents=True, exist_ok=True)
-    (cluster.data / "base/1/7_init").touch()
+    for name in ("7", "7_init"):
+        (cluster.data / "base/1" / name).touch()
     control = SimpleNamespace(was_primary=True, is_clean_shutdown=True)
     with patch.object(control_data, "read_control", lambda _: control), patch.object(unlogged, "restore_init_forks"):
         unlogged.hide_init_forks(cluster)

@@ -45,7 +45,7 @@ def anyio_backend() -> str:
 
 
 async def _titles_after(world: NotificationHarness, reason: str, cause: str = "n1", node: str = "n1") -> list[str]:
-    item = event(reason, world.now, node=node, cause=cause, product="keepalived")
+    item = event(reason, world.now, node=node, cause=cause, product="keepalived", actor="kim")
     item.regarding.CopyFrom(objects.Key(kind="Group", name="web"))
     await world.publish(item)
     await world.advance(12, 2)
