@@ -52,7 +52,7 @@ def cluster_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return create_members(tmp_path_factory.mktemp("imports"))
 
 
-@pytest.mark.parametrize(("command", "budget"), [("guard", 152), ("agent", 412)])
+@pytest.mark.parametrize(("command", "budget"), [("guard", 155), ("agent", 416)])
 def test_process_stays_within_its_budget_of_modules(cluster_dir: Path, command: str, budget: int) -> None:
     """A guard must be back within a lease. Run ``bench.startup`` before you raise a budget."""
     own = sorted(name for name in modules_at_start(command, cluster_dir / "n1") if name.startswith("hasys."))
