@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from hasys.lab.cluster import runs
+from hasys.lab.cluster import group_of, runs
 from hasys.lab.shell import until
 from tests.e2e.sites.data_loss import data_loss_pattern
 from tests.proofs import proves
@@ -76,7 +76,10 @@ def test_a25_site_recovered_by_mistake_yields_and_resumes_replication(lab: Lab) 
     assert [backup for node in ("n1", "n2") for backup in stage.replica_path(node).rglob("kept-*")] == []
     stage.start_client()
     until(lambda: stage.replica_states().get("dr1") == "Following", 120, "the copy at dr1 to follow")
-    assert [file.read_text() for file in stage.replica_path("dr1").rglob("mistake")] == ["only there\n"]
+    copies = sorted(stage.replica_path("dr1").rglob("mistake"))
+    # One is in the whole copy, which can be put back, and one among the files that the resync has replaced.
+    assert [file.read_text() for file in copies] == ["only there\n"] * 2
+    assert not group_of(cluster.status(), "shop").get("divergedWrites"), "the yield was the user's choice"
     assert not (stage.replica_path("dr1") / "mistake").exists(), "it was set aside"
     cluster.hasys("switchover", "shop", "--to", "dr1", timeout=90)
     assert stage.missing("dr1") == set()
