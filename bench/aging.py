@@ -5,8 +5,6 @@
 Requires root. The exit status is 1 if a figure still grows, a process died, or a write was lost. See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -8,8 +8,6 @@ A writer sends sequential reports of ``--batch`` events each, while a watcher li
 in this process, which shares the machine with any servers that run on it.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

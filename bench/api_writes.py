@@ -12,8 +12,6 @@ any servers that run on it, so report the hardware together with the results. Th
 The concurrent clients call the leader through bare gRPC stubs, which leaves the CPU to the servers.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

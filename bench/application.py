@@ -8,8 +8,6 @@ every further start fails until the process exists on the other node. The defaul
 in place, the first immediately and the others 0.5 s apart.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

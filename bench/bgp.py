@@ -5,8 +5,6 @@
 Requires root. See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

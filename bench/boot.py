@@ -8,8 +8,6 @@ cache. "Shared" adds a file that has changed beside the replica, as on a root fi
 compares the ctime of each file. Finally, one file is changed offline, which the worker must report.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -6,8 +6,6 @@ Each run is a dot on a logarithmic axis, and the median is a bar. A row is red i
 the same time. Several result files make one chart, so the products can be measured separately.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import statistics

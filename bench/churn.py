@@ -13,8 +13,6 @@ Otherwise they would take a quarter of an hour to fill and would look like a lea
 that load.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

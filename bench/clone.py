@@ -10,8 +10,6 @@ longest wait includes that sync. The clone is made on a lone Active, or with --s
 end after 0.5 s, and the clone would fail.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -8,8 +8,6 @@ decodes each request, so the transport is not measured. The benchmark fails if t
 Requires root, for cgroups and private configuration files.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -4,8 +4,6 @@ The benchmark compares PostgreSQL replicated by hasys with Patroni, in the same 
 See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

@@ -7,8 +7,6 @@ event loop. Network costs come on top of that. The two directories take turns in
 over all rounds, and the absolute values are the best of any round.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

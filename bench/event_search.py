@@ -6,8 +6,6 @@ The results are milliseconds of CPU time, the best of several attempts, so other
 The events come from 50 clusters with 10 groups each and span one year.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

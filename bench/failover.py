@@ -5,8 +5,6 @@
 Requires root. The benchmark compares hasys with keepalived and Pacemaker in the same run. See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -4,8 +4,6 @@ Each product manages one address on the machines n1 and n2 of its own lab. hasys
 w.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from abc import ABC, abstractmethod

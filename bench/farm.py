@@ -10,8 +10,6 @@ In a second comparison, one node serves all clients, with the relay first on tha
 difference is the cost of the hop through the relay. All values and ratios are medians over the rounds.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

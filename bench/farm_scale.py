@@ -10,8 +10,6 @@ always run at raised priority.
 node has received its new buckets.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -10,8 +10,6 @@ The kernel offers FUSE over io_uring only while a module parameter is set. ``--e
 mounting. Servers that the kernel does not support are left out.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

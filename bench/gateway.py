@@ -5,8 +5,6 @@
 Requires root. The exit status is 1 if an acknowledged write was lost or two nodes held an address. See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -6,8 +6,6 @@ Requires root and qemu-img, whose benchmark uses QEMU's own block layer. A guest
 the differences. Two workers on this machine replicate the qcow2 images. bench.volumes has the same loads on DRBD.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

@@ -12,8 +12,6 @@ the Active, so that its kernel and both workers have them in memory. In a *burst
 file starts together with the command, which the kernel otherwise does at a time of its own choice.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

@@ -3,8 +3,6 @@
 Usage: ``python -m bench.histories CONTEXT GROUP [SWITCHOVERS]``. Without a count, the group stays where it is.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import suppress

@@ -15,8 +15,6 @@ colder caches. The three memory columns differ in how they count a page that sev
 - Distinct memory counts it once for each machine. A server of its own needs this much.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import json

@@ -7,8 +7,6 @@ The rates are those of the profile ``default`` with two nodes, a witness and two
 Each process imports only the libraries of its role, so this file imports them by name.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
 import socket

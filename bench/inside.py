@@ -7,8 +7,6 @@ and one after the allocator has released its unused memory. Comparing them separ
 that was merely free.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import json

@@ -5,8 +5,6 @@ interval. Preemption is off, because the address would otherwise move twice when
 are the defaults. Intervals below one second use VRRP version 3, because version 2 counts in whole seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.lab.lab import Lab

@@ -11,8 +11,6 @@ Each group has two nodes and one resource. After measuring the idle cost, the be
 leader.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -5,8 +5,6 @@
 Each directory has six PHP files of 6 kB, which are in the page cache. The control reads and hashes each file once.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import sys

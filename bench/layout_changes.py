@@ -7,8 +7,6 @@ full size. For each change, both workers restart, and a program writes random pa
 baseline is a restart without a change. The bytes are those that the Standby's connections have received.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -13,8 +13,6 @@ which gives every node different buckets. ``shared`` is the time from the decisi
 last guard has all of its buckets. It does not include the time that the kernel would need.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
@@ -122,7 +120,7 @@ class SimulatedGuard:
     def _on_readable(self) -> None:
         try:
             message = decode(self._socket.recv(MAX_DATAGRAM_BYTES + 1), self.config.cluster_id, lambda _: self._key)
-        except (OSError, DatagramRefused):
+        except OSError, DatagramRefused:
             return
         if isinstance(message, Grant):
             self._apply_effects(self._holder.on_grant(message, time.monotonic()))

@@ -6,8 +6,6 @@ Requires root. The exit status is 1 if a write was lost, or if a guest that kept
 connection.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 

@@ -9,8 +9,6 @@ namespaces on this machine. The ratio is the median over all rounds, and the abs
 Without KVM the guest is emulated, which makes its instructions about ten times slower.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import socket

@@ -8,8 +8,6 @@ not cached, while another client overwrites and syncs one block. The run is repe
 ``--stalls`` instead measures single large operations, and the longest write of a client that does not sync.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

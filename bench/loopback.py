@@ -1,7 +1,5 @@
 """Run three real store processes on loopback addresses for benchmarks, without root or namespaces."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -8,8 +8,6 @@ last is Debian's Chromium, which reports when a change has become text on the pa
 report the hardware together with the results.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

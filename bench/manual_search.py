@@ -6,8 +6,6 @@ FTS5 gets the same sections, stop words, Korean endings and preference for task 
 synonyms of hasys.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import tomllib

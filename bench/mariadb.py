@@ -16,8 +16,6 @@ run, which a failover would have to wait for. "Sustained" therefore includes the
 The products take turns in each round, and all figures are medians. The CPU time is that of the servers and workers.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import signal

@@ -5,8 +5,6 @@ prints the CPU use of this process and of the commands that it runs, as a percen
 is 3 % or more. Requires root, for cgroups and ping.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

@@ -11,8 +11,6 @@ is away, and a twentieth as many just before it leaves. It returns with a cold c
 includes the scan for offline changes, is timed separately from the resync.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

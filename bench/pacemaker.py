@@ -5,8 +5,6 @@ either. A node that loses quorum stops its resources (``no-quorum-policy=stop``)
 settings are the defaults, except ``token``.
 """
 
-from __future__ import annotations
-
 import shutil
 import xml.etree.ElementTree as ElementTree
 from collections.abc import Mapping
@@ -128,7 +126,7 @@ class PacemakerCluster:
             return ElementTree.fromstring(
                 self._any_running_machine().run("crm_mon", "-1", "--output-as=xml", timeout=20)
             )
-        except (LabError, ElementTree.ParseError):
+        except LabError, ElementTree.ParseError:
             return None
 
     def _online_nodes(self) -> list[str]:

@@ -4,8 +4,6 @@ The setup follows the package's README.Debian, with ``synchronous_mode`` and ``p
 supports only version 2 of the etcd API, so Patroni uses that version too.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from functools import partial
@@ -118,7 +116,7 @@ class PatroniCluster:
     def _list_members(self) -> list[dict[str, str]]:
         try:
             members: list[dict[str, str]] = json.loads(self._patronictl("list", "-f", "json"))
-        except (LabError, ValueError):
+        except LabError, ValueError:
             return []
         return members
 

@@ -1,7 +1,5 @@
 """Run pgbench's built-in workload against a PostgreSQL server whose data is in a given directory."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

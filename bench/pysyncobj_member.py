@@ -1,7 +1,5 @@
 """Run one member of an unmodified PySyncObj cluster in its own process, for the store benchmark."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -10,8 +10,6 @@ commit that the small file would soon stop paying for. These pages are spread ev
 written twice between two checkpoints. "First" is the rate in a file that was idle. The other rates follow a warm-up.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -7,8 +7,6 @@ every few milliseconds. The table shows the slowest response, and the share of t
 than one request to the disk. Each workload runs at ``--size`` files or megabytes, and at ten times that.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -11,8 +11,6 @@ The products take turns in each round. The ratios are medians over all rounds, a
 The CPU time is what the replication processes used in all rounds. Other load on the machine affects it least.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -9,8 +9,6 @@ bytes that the Active's workers read, as the kernel counts them. The Standby sta
 the sync quarantines whatever it cannot explain. Each block is read twice, first by a thread and then from the cache.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import tempfile

@@ -10,8 +10,6 @@ The page cache is cold for the initial sync and for the returning replica. With 
 all files, as if restored from the same backup.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

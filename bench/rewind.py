@@ -7,8 +7,6 @@ given size. The size of their disk is a model: hasys is told the given size, and
 first writes as much WAL as a tenth of that disk holds. In the baseline, the standby retains as much WAL as the primary.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import time

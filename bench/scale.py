@@ -12,8 +12,6 @@ and half on n2, and n3 is the second node of every group. n1 then loses power. T
 that the status reports for a single group.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

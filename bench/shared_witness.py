@@ -9,8 +9,6 @@ Memory is the proportional set size of all processes on the witness machine. In 
 clusters begin with the largest history that a store retains: 5,000 events, 1,000 operations and 4,096 cached responses.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -10,8 +10,6 @@ other. The ratio is the median over all rounds. Each measurement lasts longer th
 the remote replica. All machines, including the remote one, share one computer.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from statistics import median

@@ -5,8 +5,6 @@
 Requires root. The exit status is 1 after a move, a restart of the group, or two holders. See bench/README.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

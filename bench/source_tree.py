@@ -1,7 +1,5 @@
 """Extract and remove a tree of source files, as a deployment or a package manager does."""
 
-from __future__ import annotations
-
 import subprocess
 import sysconfig
 import tarfile

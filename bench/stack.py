@@ -9,8 +9,6 @@ the same server before its protection: its three services are killed and started
 that belongs to the application.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import socket

@@ -16,8 +16,6 @@ With ``--base``, this tree alternates with an earlier commit. Each ratio is the 
 The last two run in the lab, and require root.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import os

@@ -7,8 +7,6 @@ take turns in each measurement of one run, so that other load on the machine aff
 ``bench/store_products.py`` describes how each product is called.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

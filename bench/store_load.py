@@ -5,8 +5,6 @@
 Requires root. The three stores share this host, and need a core each besides that of the writer.
 """
 
-from __future__ import annotations
-
 import sys
 
 from bench.failover import describe_host

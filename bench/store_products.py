@@ -9,8 +9,6 @@ PySyncObj has no network clients. Its results are for callers inside the leader'
 default, without fsync.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -7,8 +7,6 @@ sequential writes, the rate with 64 writers on the leader, the rate with 16 writ
 idle member.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -13,8 +13,6 @@ Everything else is *hasys's share*.
 During the switchovers of a web server, a client opens a connection every 10 ms, sends one request and never retries.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -11,8 +11,6 @@ any round. Without KVM the guests are emulated, which makes instructions about t
 disks.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

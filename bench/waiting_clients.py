@@ -8,8 +8,6 @@ switch and of the client's kernel, which run in the sending thread. With ``--cos
 time of both agents while connections are idle and while they are opened and closed.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

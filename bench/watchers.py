@@ -9,8 +9,6 @@ With ``--changes``, the watchers request only changes. With ``--busy``, an objec
 result is CPU time as a percentage of one core.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -10,8 +10,6 @@ A kernel that reclaims memory also makes the worker forget objects. "Reclaimed" 
 of cache entries that reclaim has scanned on the whole machine. ``--unlimited`` adds a worker without its own limit.
 """
 
-from __future__ import annotations
-
 import argparse
 import ctypes
 import mmap

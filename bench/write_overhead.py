@@ -8,8 +8,6 @@ TLS encrypts and decrypts the data within one process, without a network. The ra
 of any such program, relative to the plain directory.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import ssl

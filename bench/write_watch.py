@@ -7,8 +7,6 @@ the second run the application also moves one invoice into place, which the watc
 benchmark also fails if they use 1 % of a core or more. Requires root.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Run the tests of CI that cover the files which differ from a commit: ``make test-changed``."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

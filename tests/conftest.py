@@ -4,8 +4,6 @@ Hypothesis generates the same examples in every run until the test changes; ``HY
 example never fails because the machine was slow.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 from collections.abc import Callable

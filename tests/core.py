@@ -4,8 +4,6 @@ The command also removes the names in ``[outside]`` that no longer exist. It add
 whether a promise depends on a module.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import tempfile

@@ -3,8 +3,6 @@
 ``make coverage`` loads this module as a plugin of pytest, and then runs it to write the map.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator
 from pathlib import Path

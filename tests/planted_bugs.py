@@ -5,8 +5,6 @@ Each bug is planted in a copy of the sources. It counts as detected if a test fa
 ``PAST_FAULTS`` is the table of the data faults that hasys has had. Add a row with each fix of lost or damaged data.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -9,8 +9,6 @@ An id is a guarantee in docs/concepts/guarantees.md (S1a), a feature in docs/dev
 docs/development/matrix.md (row-4, arbiter-3). A scenario lists its ids in a comment: ``# Proves: A14, row-4``.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

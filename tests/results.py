@@ -1,7 +1,5 @@
 """Record the result of each test file during a step of tools/checks, and omit the files that have already passed."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

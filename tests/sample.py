@@ -4,8 +4,6 @@ Where CI runs no test of a file, the sample has the file's first test. The suite
 slow for that, so their tests are listed explicitly.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase

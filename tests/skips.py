@@ -3,8 +3,6 @@
 Otherwise a missing package or privilege would silently remove tests from a passing run.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 from fnmatch import fnmatchcase

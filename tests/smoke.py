@@ -3,8 +3,6 @@
 They receive the ``smoke`` mark during collection. tests/project/test_suites.py checks that every listed test exists.
 """
 
-from __future__ import annotations
-
 import pytest
 
 OVERLOAD = "tests/e2e/matrix/test_conditions.py::test_row_23_a_saturated_active_keeps_its_role"

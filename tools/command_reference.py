@@ -1,7 +1,5 @@
 """Generate docs/reference/commands.md from the click commands."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Iterator

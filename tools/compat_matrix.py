@@ -4,8 +4,6 @@ The environments cover every installed Python, the lowest and the newest library
 The script prints one row per environment and keeps the output of each step below out/trials.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Generate docs/reference/decisions.md by running ``decide`` on each combination of state and input."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

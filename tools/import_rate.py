@@ -7,8 +7,6 @@ accepts its parameters. Only the meta-data action of an agent is run. A file tha
 patroni.yml without a data directory gets one, as from a user. Nothing else is filled in.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter

@@ -1,7 +1,5 @@
 """Generate the reference page of fixed timeouts and limits. Each row shows a constant from the code."""
 
-from __future__ import annotations
-
 from hasys.api.schema import fence_levels
 from hasys.api.schema.node_steps import replies
 from hasys.api.server import agent_reports

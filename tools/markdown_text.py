@@ -1,7 +1,5 @@
 """Convert plain text from the source, such as help and comments, to Markdown that displays the same characters."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -5,8 +5,6 @@ has checked it. The entry of a code that the source no longer uses is removed. L
 With ``--compile``, which every build runs, only compile the catalogs.
 """
 
-from __future__ import annotations
-
 import ast
 import io
 import re

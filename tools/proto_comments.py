@@ -1,7 +1,5 @@
 """Extract the comments from the protobuf schema: the one above each message and the one after each field."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Generate the reference pages that derive from tables in the code. ``--check`` fails if a page is stale."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

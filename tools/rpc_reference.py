@@ -1,7 +1,5 @@
 """Generate docs/reference/rpcs.md from the proto files and the tables of permissions."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

@@ -3,8 +3,6 @@
 hasys demo | python tools/terminal_svg.py docs/images/demo.svg
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

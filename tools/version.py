@@ -7,8 +7,6 @@ the resulting versions.
 setup.py loads this file by its path, also in an sdist, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import subprocess

@@ -4,8 +4,6 @@ Installing from a clone or a Git URL therefore requires Node.js. If the machine 
 is added as a build-only dependency, as MkDocs and Babel always are. An sdist and a wheel contain the built files.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

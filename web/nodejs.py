@@ -3,8 +3,6 @@
 ``python web/nodejs.py .venv`` installs the private copy into the virtual environment if it is needed.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path
@@ -23,7 +21,7 @@ def _version(program: str) -> tuple[int, ...]:
     try:
         said = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
         return tuple(int(number) for number in said.strip().lstrip("v").split("."))
-    except (OSError, subprocess.CalledProcessError, ValueError):
+    except OSError, subprocess.CalledProcessError, ValueError:
         return ()
 
 

@@ -1,7 +1,5 @@
 """The options with which a command describes the bucket of an arbiter."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar

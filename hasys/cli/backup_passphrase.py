@@ -3,8 +3,6 @@
 hasys neither generates nor stores this passphrase, because the backup must be readable when all servers are lost.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

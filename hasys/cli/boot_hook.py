@@ -1,7 +1,5 @@
 """The program that systemd runs early in a boot to make the node's replicated directories read-only."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from pathlib import Path

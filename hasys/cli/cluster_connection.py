@@ -1,7 +1,5 @@
 """The connection of a command to the cluster: creating the client, running the event loop, and applying timeouts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 

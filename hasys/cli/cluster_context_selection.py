@@ -4,8 +4,6 @@ The sources are, in order: ``--context`` before or after the command name, ``HAS
 directory, and, for root, the one cluster that this machine belongs to.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

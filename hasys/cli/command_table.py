@@ -1,7 +1,5 @@
 """The tables that give each command its module, its summary and its section in the help."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.cli.lazy_group import ADVANCED, PROCESSES, LazyCommand

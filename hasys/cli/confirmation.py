@@ -1,7 +1,5 @@
 """Ask for consent to a plan that a command has printed."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """Diagnose why no server is reachable, by checking the client certificate and probing each server once."""
 
-from __future__ import annotations
-
 import datetime
 import socket
 import ssl
@@ -117,7 +115,7 @@ def _probe_server(target: str, tls_context: ssl.SSLContext) -> str:
         return _rejection_message(reason) if "alert" in reason else _wrong_port_message(port, reason)
     except ConnectionResetError:
         received = b""
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     return "" if received else _rejection_message(_CLOSED)
 

@@ -1,7 +1,5 @@
 """The instructions for starting a member whose directory the user copies, instead of using a join token."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.cli.output_translation import echo

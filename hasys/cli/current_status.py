@@ -1,7 +1,5 @@
 """The cluster's status for the commands that must also answer without a majority."""
 
-from __future__ import annotations
-
 from hasys.api.schema.service_state import show_held_groups_as_serving
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.portable import IS_WINDOWS

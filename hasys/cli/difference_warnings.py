@@ -1,7 +1,5 @@
 """Warn before a planned move to a node that has a breaking difference or a failed proof."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click

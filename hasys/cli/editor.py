@@ -1,7 +1,5 @@
 """Open a file in the user's text editor."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

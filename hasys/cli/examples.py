@@ -4,8 +4,6 @@ They use the manual's example cluster. An upper-case word stands for a value fro
 prose, so they are the same in every language.
 """
 
-from __future__ import annotations
-
 EXAMPLES: dict[str, list[str]] = {
     "demo": ["hasys demo", "hasys demo --manager"],
     "doctor": ["hasys doctor", "hasys doctor web", "hasys doctor --config /etc/hasys/shop/n1/node.yaml"],

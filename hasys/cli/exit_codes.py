@@ -1,7 +1,5 @@
 """The exit statuses of the command line. They are a public interface on which scripts depend."""
 
-from __future__ import annotations
-
 from hasys.model.errors import HasysError, Unknown, Unreached
 
 DONE = 0

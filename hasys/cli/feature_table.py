@@ -1,7 +1,5 @@
 """What the features add to other commands: status lines, checks and dialogs. See :mod:`hasys.util.features`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING

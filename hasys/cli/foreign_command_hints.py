@@ -1,7 +1,5 @@
 """Suggestions for users who type a command of kubectl, pcs, crm, patronictl or systemctl that hasys does not have."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 
 _APPLY_HINT = msg("command_hint.apply", "use 'hasys apply -f FILE'")

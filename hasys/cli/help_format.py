@@ -1,7 +1,5 @@
 """The layout of ``--help``: the examples of each command, and translated paragraphs and tables."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

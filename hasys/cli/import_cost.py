@@ -3,8 +3,6 @@
 The settings apply to the whole interpreter, so only the entry point of a process may make them.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import re

@@ -4,8 +4,6 @@ On a terminal, ``hasys init`` prompts for each setting that the options leave op
 immediately, by the same rules as the options. This module writes no files.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 from collections.abc import Callable, Sequence

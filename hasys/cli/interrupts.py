@@ -4,8 +4,6 @@ A lost SSH connection makes writes fail. It also sends SIGHUP, but only if the s
 losses are the subject of :mod:`hasys.workflows.tracking`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

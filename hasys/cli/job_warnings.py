@@ -1,7 +1,5 @@
 """Warn that scheduled jobs stay off when hasys is removed from a machine."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

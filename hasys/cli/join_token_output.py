@@ -1,7 +1,5 @@
 """The option and the output that the commands which issue join tokens share."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from pathlib import Path

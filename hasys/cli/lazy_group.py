@@ -1,7 +1,5 @@
 """A click group that imports a command's module only on use, so that ``hasys version`` starts quickly."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Container, Mapping, Sequence

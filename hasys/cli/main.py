@@ -1,7 +1,5 @@
 """The entry point of ``hasys``."""
 
-from __future__ import annotations
-
 import click
 
 from hasys import __version__

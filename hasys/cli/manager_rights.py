@@ -1,7 +1,5 @@
 """The rights that root gives to a web manager: its ceiling, and the role of its administrators."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 

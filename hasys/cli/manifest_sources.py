@@ -1,7 +1,5 @@
 """Read manifests from files, directories and standard input."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import deque

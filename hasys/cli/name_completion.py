@@ -1,7 +1,5 @@
 """Object names as command-line parameters. They are completed from the cluster and may be written as KIND/NAME."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Read the events with or without a leader (decision 0108)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Clear errors for missing optional dependencies: ``hasys[telemetry]``, ``hasys[top]`` and ``hasys[manager]``."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

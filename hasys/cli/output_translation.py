@@ -1,7 +1,5 @@
 """Translation of command-line output into the user's language. Output for scripts is never translated."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys
@@ -65,6 +63,6 @@ def is_korean_selected(stream: IO[Any], environment: Mapping[str, str]) -> bool:
         return False
     try:
         "한글".encode(getattr(stream, "encoding", None) or "utf-8")
-    except (UnicodeEncodeError, LookupError):
+    except UnicodeEncodeError, LookupError:
         return False
     return True

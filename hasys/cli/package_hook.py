@@ -4,8 +4,6 @@ apt runs dpkg several times, and a service can stay stopped in between. An upgra
 apt itself ends it. :mod:`hasys.node.installation.package_hook_files` configures the calls.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -1,7 +1,5 @@
 """Which commands exist on Windows, and the error for those that need Linux."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """Options that also accept the spellings in :mod:`hasys.model.former_names`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 

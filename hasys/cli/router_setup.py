@@ -1,7 +1,5 @@
 """Test the router for the commands that choose a two-node policy, and have the operator confirm the rest."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import click

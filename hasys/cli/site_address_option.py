@@ -1,7 +1,5 @@
 """The ``--site-address`` option of the commands that create a group or extend it to a site."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.cli.cluster_context_selection import CommandFunction

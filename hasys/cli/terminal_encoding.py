@@ -1,7 +1,5 @@
 """Support for terminals on older Korean systems, which use EUC-KR or CP949 where Python expects UTF-8."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

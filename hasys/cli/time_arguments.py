@@ -3,8 +3,6 @@
 Times are interpreted by this machine's clock and time zone.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -52,7 +50,7 @@ def parse_time_argument(text: str, now: datetime, *, future: bool) -> datetime |
             offset = timedelta(seconds=seconds(parse_duration(text)))
             return now + offset if future else now - offset
         parsed = datetime.fromisoformat(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return parsed if parsed.tzinfo is not None else parsed.astimezone()
 

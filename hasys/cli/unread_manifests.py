@@ -1,7 +1,5 @@
 """Keep ``hasys apply --prune`` from deleting what is defined in a file of an input directory that it has not read."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ Usage: ``hasys-witness --config DIR/w/node.yaml``. Under systemd (witness/hasys-
 restarts it. ``hasys witness run`` runs the same role in the foreground with its own supervisor.
 """
 
-from __future__ import annotations
-
 import sys
 
 from hasys.config.node_yaml_parser import load

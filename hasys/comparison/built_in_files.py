@@ -4,8 +4,6 @@ No configuration names such a file, and often only a short-lived child process o
 files, so a machine that has none reads no program.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Collect the facts of all groups on this node."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import socket

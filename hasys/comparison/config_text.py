@@ -1,7 +1,5 @@
 """Reduce a configuration file of any syntax to what matters for a comparison."""
 
-from __future__ import annotations
-
 import hmac
 import re
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Compare what the containers of a Compose project need. The project's unit reports it while it runs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Find what an application has outside its group: data, users and services."""
 
-from __future__ import annotations
-
 import stat
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence

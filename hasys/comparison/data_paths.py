@@ -1,7 +1,5 @@
 """Decide which files are lasting data of an application, and which directory would replicate them."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

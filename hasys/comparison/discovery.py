@@ -5,8 +5,6 @@ it mentions. The running processes add what they have loaded. Only things that e
 node that lacks one learns its key from the others.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ Every node examines the same keys, whichever node discovered them. :mod:`hasys.m
 attributes. No content of a file leaves this module except as a keyed digest.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fnmatch
 import os

@@ -1,7 +1,5 @@
 """Keep what this node has learned about each group across restarts."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 from contextlib import suppress

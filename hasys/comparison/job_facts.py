@@ -1,7 +1,5 @@
 """Compare the scheduled jobs of a group, and find the jobs that use the group without belonging to it."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

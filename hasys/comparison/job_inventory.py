@@ -1,7 +1,5 @@
 """List the scheduled jobs of this machine from the files of cron, systemd and logrotate."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator

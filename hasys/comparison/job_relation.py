@@ -1,7 +1,5 @@
 """Decide whether a scheduled job belongs to an application."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Find what a scheduled job uses, by reading its command and the scripts that it calls."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator

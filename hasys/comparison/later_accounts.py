@@ -1,7 +1,5 @@
 """Find the users who own a group's replicated files or log in to its services, and notice changed passwords."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Collection, Iterator

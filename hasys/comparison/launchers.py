@@ -1,7 +1,5 @@
 """Recognize the programs that start or interpret another one. Each pattern is for the whole name of a file."""
 
-from __future__ import annotations
-
 import os
 import re
 

@@ -1,7 +1,5 @@
 """Find the shared libraries that a program needs, as the dynamic linker would, without running anything."""
 
-from __future__ import annotations
-
 import os
 import re
 import struct
@@ -45,7 +43,7 @@ def read_elf(machine: Machine, path: str) -> ElfFile | None:
         try:
             with open(machine.root + path, "rb", opener=open_without_blocking) as file:
                 return _parse_elf(file)
-        except (OSError, ValueError, OverflowError, struct.error):
+        except OSError, ValueError, OverflowError, struct.error:
             return None
 
     return machine.derive("elf", path, read)

@@ -1,7 +1,5 @@
 """Find the services of this machine that some processes are connected to, or that their configuration names."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """A view of this machine that records everything that was read, so that a later change is cheap to detect."""
 
-from __future__ import annotations
-
 import contextlib
 import fnmatch
 import grp
@@ -66,7 +64,7 @@ class Accounts:
     def user(self, name: str) -> Account | None:
         try:
             user = pwd.getpwnam(name)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return None
         others = sorted(self.group_name(gid) for gid in os.getgrouplist(name, user.pw_gid) if gid != user.pw_gid)
         return Account(user.pw_uid, (self.group_name(user.pw_gid), *others))
@@ -77,7 +75,7 @@ class Accounts:
     def group_id(self, name: str) -> int | None:
         try:
             return grp.getgrnam(name).gr_gid
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return None
 
     def user_name(self, uid: int) -> str:
@@ -303,14 +301,14 @@ def _read_entry(path: str) -> Entry | None:
     try:
         info = os.lstat(path)
         return Entry(info.st_mode, info.st_uid, info.st_gid, os.readlink(path) if stat.S_ISLNK(info.st_mode) else "")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
 def _read_signature(path: str) -> tuple[int, ...] | None:
     try:
         info = os.lstat(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns
 

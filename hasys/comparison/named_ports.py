@@ -1,7 +1,5 @@
 """Find the local ports that a configuration implies without writing ``HOST:PORT``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

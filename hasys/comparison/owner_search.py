@@ -1,7 +1,5 @@
 """Search this machine for the files of an application's users, with a bounded effort."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

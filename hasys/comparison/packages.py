@@ -1,7 +1,5 @@
 """Read the package database of dpkg or RPM."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil
@@ -216,7 +214,7 @@ def hash_file(path: str, algorithm: str) -> str:
     try:
         with open(path, "rb", opener=open_without_blocking) as file:
             return hashlib.file_digest(file, lambda: hashlib.new(algorithm, usedforsecurity=False)).hexdigest()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

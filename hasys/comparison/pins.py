@@ -1,7 +1,5 @@
 """Read the pins of apt and the version locks of dnf. See apt_preferences(5) and dnf-versionlock(8)."""
 
-from __future__ import annotations
-
 import re
 from fnmatch import fnmatchcase
 

@@ -1,7 +1,5 @@
 """Inspect the running processes of a group, which reveal dependencies that no file names."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

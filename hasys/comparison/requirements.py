@@ -1,7 +1,5 @@
 """The starting points from which the dependencies of a group are discovered."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 
 from hasys.model.value_class import value_class

@@ -3,8 +3,6 @@
 The database holds passwords in clear text. Only the realms of its users leave this module.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

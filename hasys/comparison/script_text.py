@@ -1,7 +1,5 @@
 """Reduce a script to what matters for a comparison. Unlike in configuration, a line that begins with # can be code."""
 
-from __future__ import annotations
-
 import os
 import re
 

@@ -1,7 +1,5 @@
 """Read the settings of the whole machine that affect every service."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping

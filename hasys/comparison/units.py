@@ -1,7 +1,5 @@
 """Read a systemd unit and its drop-ins from their files, as systemd.unit(5) describes."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import dataclass, field

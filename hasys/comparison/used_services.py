@@ -1,7 +1,5 @@
 """Track the services of this machine that a group uses without containing them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 

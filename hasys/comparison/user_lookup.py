@@ -1,7 +1,5 @@
 """Read how this machine looks up users in a directory service. Only files are read, so a dead server delays nothing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """Record the files that the processes of each group write. See docs/development/decisions/0082-unreplicated-data.md."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -1,7 +1,5 @@
 """Turn the files that a group writes into a short list of paths with lasting data."""
 
-from __future__ import annotations
-
 import math
 import os
 import stat

@@ -4,8 +4,6 @@
 such as timings and placement, is a replicated object.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import math
 import re

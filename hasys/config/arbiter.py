@@ -4,8 +4,6 @@ The forms are ``/dev/sdx``, ``nfs:/mnt/nas``, ``smb:/mnt/nas`` and ``s3://BUCKET
 text never contains a secret, so it may be logged.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import PurePosixPath
 from urllib.parse import urlsplit

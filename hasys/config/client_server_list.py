@@ -3,8 +3,6 @@
 Only the endpoints that have changed are edited. An administrator's own entries and comments stay as they are.
 """
 
-from __future__ import annotations
-
 import logging
 import stat
 from collections.abc import Sequence

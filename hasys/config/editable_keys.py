@@ -1,7 +1,5 @@
 """The keys of node.yaml that ``hasys config`` shows and changes, and their form as text."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from copy import deepcopy

@@ -4,8 +4,6 @@ A flipped bit in a secret, a name or the cluster ID leaves a valid file. A leade
 keep-alive, and each of two nodes would take the other for dead.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.config import NodeConfig

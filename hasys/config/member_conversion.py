@@ -1,7 +1,5 @@
 """Convert between ``Member`` and the protobuf messages that describe a member."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hasys.config import Member

@@ -1,7 +1,5 @@
 """Read and validate node.yaml. Every error names the offending field."""
 
-from __future__ import annotations
-
 import ipaddress
 import math
 import re

@@ -4,8 +4,6 @@ node.yaml holds the mode with which a cluster began. Once the policy has been ch
 directory holds the node's mode and takes precedence. See docs/development/decisions/0049.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import field
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The file in a node's data directory that overrides the policy in node.yaml once that policy has been changed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

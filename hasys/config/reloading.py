@@ -4,8 +4,6 @@ The request is SIGUSR1, and the answer is a file in the run directory. The sende
 :mod:`hasys.node.settings.activation`.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

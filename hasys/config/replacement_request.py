@@ -3,8 +3,6 @@
 The survivor has no leader until that peer has joined, so its processes cannot learn this from the cluster state.
 """
 
-from __future__ import annotations
-
 import json
 
 from hasys.config import Member, NodeConfig
@@ -46,7 +44,7 @@ class Replacement:
         try:
             request = records.read(config.data_dir / REQUEST_FILE, cls._parse, records.IfRemoved.ACCEPT)
             is_in_effect = request is not None and request.generation == read_key_generation(config.certificate)
-        except (OSError, ValueError, ConfigRefused):  # The command notices that nothing happens.
+        except OSError, ValueError, ConfigRefused:  # The command notices that nothing happens.
             return None
         return request if is_in_effect else None
 

@@ -1,7 +1,5 @@
 """Change the values in a YAML file, and keep its comments and the layout of everything else."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Convert stored objects to the immutable values that placement decides on."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Any

@@ -4,8 +4,6 @@ A precondition does not apply to the node that holds the group or held it last, 
 The module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.api.schema.kinds import Ref

@@ -4,8 +4,6 @@ A plain field with the same name on both sides is copied automatically. Timestam
 when a value changes, and no decision reads them.
 """
 
-from __future__ import annotations
-
 import zlib
 from dataclasses import asdict, fields
 from typing import Any, TypeVar

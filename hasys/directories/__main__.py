@@ -3,8 +3,6 @@
 The agent starts it as ``python -m hasys.directories --run-dir DIR --group NAME``.
 """
 
-from __future__ import annotations
-
 import argparse
 import fcntl
 import os

@@ -6,8 +6,6 @@ and the next agent reconnects. The worker uses only the newest connection.
 The field names and each class's ``WIRE_NAME``, or else its own name, are the wire format and must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -4,8 +4,6 @@ Newer system calls have fallbacks, but a checkpoint depends on syncfs(2) to repo
 do before Linux 5.8. Vendors backport that fix independently of anything else, so the probe provokes a real error.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from functools import cache

@@ -1,7 +1,5 @@
 """The paths that a directory worker shares with other processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 METADATA_DIR = ".hasys"

@@ -6,8 +6,6 @@ worker exits. The tunnels of migrating applications and the connection lists of 
 greetings of their own.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 :mod:`hasys.directories.control_protocol` defines the messages.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

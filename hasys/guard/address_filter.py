@@ -10,8 +10,6 @@ of them is one transaction, which the kernel rejects as a whole in two cases:
 - An element that the transaction extends has expired, because the transaction deletes the element first.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import struct
@@ -267,7 +265,7 @@ class AddressFilter:
                 and not self._permits_unheld_address()
                 and self._copies_filter_same_addresses()
             )
-        except (NftError, OSError):
+        except NftError, OSError:
             return False
 
     def _permits_unheld_address(self) -> bool:

@@ -4,8 +4,6 @@ If a group's addresses can no longer be unblocked although its lease is valid, a
 group is fenced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from hasys.guard.address_filter import FilterError, FilterModified

@@ -26,8 +26,6 @@ of numbers in a form that it cannot load. Solicitations then pass, and an advert
 which Linux sets to the target.
 """
 
-from __future__ import annotations
-
 import functools
 import ipaddress
 import re

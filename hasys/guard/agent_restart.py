@@ -4,8 +4,6 @@ On a busy machine, a restart can take longer than the grace period that is meant
 a file, so that an older guard ignores it and a restarted guard still sees it. A stop is announced likewise.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from contextlib import suppress
@@ -45,5 +43,5 @@ def stop_announced_at(run_dir: Path) -> float:
 def _read_time(path: Path) -> float:
     try:
         return float(path.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return -math.inf

@@ -4,8 +4,6 @@ Each node writes the object ``hasys-CLUSTER_ID/NODE``, and tests the server on s
 is conditional, so that the server rejects one that arrives after a later write.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from contextlib import closing

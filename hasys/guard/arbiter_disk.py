@@ -9,8 +9,6 @@ All I/O bypasses the page cache (O_DIRECT, O_DSYNC), because the other machine m
 continues without it.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import math

@@ -1,7 +1,5 @@
 """The process that performs a guard's rounds on a share or a bucket. See :mod:`hasys.guard.arbiter_worker`."""
 
-from __future__ import annotations
-
 import ctypes
 import json
 import signal

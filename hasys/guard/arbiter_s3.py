@@ -3,8 +3,6 @@
 It never repeats a request and follows no redirect, because its caller must know about every write that may still land.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import http.client

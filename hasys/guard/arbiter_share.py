@@ -7,8 +7,6 @@ Both nodes keep the file open for writing. A server then gives neither of them a
 recall from a dead node would block the survivor for longer than a lock lasts.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import re
@@ -123,7 +121,7 @@ class Share:
             self.mount = mount_of(self._fd)
             check_mount(self.mount, slot.location.kind, self.path)  # The share may have been unmounted meanwhile.
             self._read_areas(AREA_COUNT - 1, 1)
-        except (OSError, Refused):
+        except OSError, Refused:
             self.close()
             raise
 

@@ -1,7 +1,5 @@
 """The interface that an arbiter's share and bucket have in common, and the format of a record on both."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 from pathlib import Path

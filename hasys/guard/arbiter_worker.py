@@ -5,8 +5,6 @@ for. The guard therefore holds no file on a mount that may hang, and loads no HT
 is killed when the guard exits, and the next guard does not wait for it.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Address probes by ARP and neighbor solicitation, implementing :class:`hasys.guard.clone_detection.AddressProber`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 

@@ -9,8 +9,6 @@ Each connection starts with one hello. When a connection ends, the agent must re
             ...
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -265,7 +263,7 @@ class GuardClient:
                     await self._send(0, protocol.PingReply())
                 else:
                     self._dispatch(raw)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             self._close(msg("guard_client.connection_lost", "guard: connection lost"))
         except anyio.WouldBlock:
             self._close(msg("guard_client.events_unread", "guard: {count} events were not read", count=MAX_EVENTS))

@@ -13,8 +13,6 @@ same name.
 The check only ever withholds a start. It never applies to the target of a failover, which has no token yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple, Protocol
 

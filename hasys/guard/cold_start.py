@@ -7,8 +7,6 @@ other guard asks for the addresses of a granted group first. See docs/developmen
 The check only ever withholds a start. A group without an address in a local network cannot be checked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 

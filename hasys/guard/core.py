@@ -5,8 +5,6 @@ components share a :class:`~hasys.guard.state.GuardState` and return the effects
 carries them out.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping

@@ -5,8 +5,6 @@ held, and is updated with every change. The guard of the next boot reads it and 
 are stored there too. A separate thread writes the file, so a hung disk never delays a fence.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -35,7 +33,7 @@ def read(path: Path) -> Mapping[str, Any]:
     """Return the crash log of an earlier guard, or nothing if it is unreadable. The log is only informational."""
     try:
         return records.read(path, partial(parse_object, limit=_MAX_FILE_BYTES)) or {}
-    except (OSError, records.Damaged):
+    except OSError, records.Damaged:
         return {}
 
 

@@ -4,8 +4,6 @@ An idle node writes nothing, so it would not notice a dead disk. The guard does 
 whereas the other processes may die with the disk that holds their code.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

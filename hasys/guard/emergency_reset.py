@@ -9,8 +9,6 @@ If a watchdog is armed, it performs the reset instead. ``lastResort: none`` in n
 then waits for an unreachable node until an operator confirms that it is powered off.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

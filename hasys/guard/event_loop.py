@@ -3,8 +3,6 @@
 It is deliberately smaller than asyncio: all the code between a timer and its effect fits on one page.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import select

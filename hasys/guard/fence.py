@@ -15,8 +15,6 @@ A job is complete only when the kernel confirms that nothing is left. Anything t
 only a reset of the machine can remove it.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections import defaultdict

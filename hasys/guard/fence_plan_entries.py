@@ -1,7 +1,5 @@
 """The entries of a plan, each of which describes something that the agent may create and the guard must undo."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping

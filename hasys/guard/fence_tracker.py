@@ -1,7 +1,5 @@
 """Track running fence jobs. Each job runs until nothing of its groups is left and that fact is persisted."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace

@@ -5,8 +5,6 @@ the node would answer for that address alongside the Active until the agent has 
 the network does, so it immediately filters the addresses that it filtered last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -21,7 +19,7 @@ def load(path: Path) -> frozenset[Address]:
     """Return the saved addresses, or none if the file is missing or unreadable. The agent sends them again later."""
     try:
         return records.read(path, _parse, is_writer=True) or frozenset()
-    except (OSError, records.Damaged):
+    except OSError, records.Damaged:
         return frozenset()
 
 

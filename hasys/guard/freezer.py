@@ -5,8 +5,6 @@ frozen programs for dead. The next agent leaves the group alone until it is thaw
 That agent may also have the group thawed without a network, only to stop it (docs/development/decisions/0107).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import time

@@ -3,8 +3,6 @@
 The rules are in :mod:`hasys.lease.gateway_rights`, and the design is in docs/development/decisions/0046.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections import Counter

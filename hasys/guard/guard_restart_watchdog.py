@@ -5,8 +5,6 @@ alongside each restart of a guard, fully loaded and at real-time priority before
 it holds the guard's lock, so it never acts at the same time as a guard.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select
@@ -122,7 +120,7 @@ def run(config: NodeConfig) -> None:
 def _check(watchdog: RestartWatchdog) -> float:
     try:
         return watchdog.check()
-    except (StateFileCorrupt, FilterError, OSError):  # the next guard then gives up everything
+    except StateFileCorrupt, FilterError, OSError:  # the next guard then gives up everything
         return MAX_INTERVAL_SECONDS
 
 

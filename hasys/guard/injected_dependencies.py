@@ -1,7 +1,5 @@
 """The guard's dependencies on the kernel, the disk, the network and the clock. Tests replace them with fakes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 The length of a line is checked before it is parsed. Every field is validated, and an error names the field.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
@@ -37,7 +35,7 @@ def parse_object(line: bytes, limit: int = MAX_LINE_BYTES) -> dict[str, Any]:
         raise BadMessage(f"line longer than {limit} bytes")
     try:
         raw = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise BadMessage("line is not valid JSON") from None
     if not isinstance(raw, dict):
         raise BadMessage("expected a JSON object")

@@ -4,8 +4,6 @@ The survivor of a two-node cluster begins a new generation while its groups serv
 docs/development/decisions/0050-replacing-a-lost-peer.md.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

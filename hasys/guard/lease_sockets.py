@@ -5,8 +5,6 @@ granting store answers on one network, keep-alives use only that network. When a
 networks (docs/development/decisions/0017). A store always sends on all networks.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterable
 

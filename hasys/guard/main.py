@@ -4,8 +4,6 @@ The guard does not fence when it stops. The kernel blocks the addresses that it 
 planned stop hands the groups over first. Only frozen groups are fenced, because no later guard would thaw them.
 """
 
-from __future__ import annotations
-
 import fcntl
 import gc
 import os

@@ -4,8 +4,6 @@ The message layouts are in linux/rtnetlink.h and linux/netfilter/nf_tables.h. Ea
 namespace in which it was created.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Collection
 

@@ -5,8 +5,6 @@ process because a child process for each change would take milliseconds and coul
 described in ``libnftables(3)``.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

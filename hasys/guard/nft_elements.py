@@ -4,8 +4,6 @@ A refresh takes one ``sendmsg`` call (about 0.05 ms), whereas libnftables would 
 The message layouts are in linux/netfilter/nfnetlink.h and linux/netfilter/nf_tables.h.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

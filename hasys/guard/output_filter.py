@@ -8,8 +8,6 @@ Neither table sees the frames of packet sockets. The agent therefore writes its 
 names the interface. A chain on the ingress hook of ``lo`` checks the lease and forwards them to that interface.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Collection, Iterable, Iterator
 

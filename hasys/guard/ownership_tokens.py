@@ -8,8 +8,6 @@ never has a token that the persistent state lacks.
 The rules are in :mod:`hasys.lease.group_hold_rules`, and the safety argument is in docs/development/decisions/0007.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Provide the guard with the dependencies of its two-node policy, at its start and when the policy changes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path

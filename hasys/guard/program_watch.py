@@ -1,7 +1,5 @@
 """Notice the programs that end while no agent can restart them (docs/development/decisions/0074)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from contextlib import suppress
 

@@ -9,8 +9,6 @@ A request with a ``cause``, an error reply and a report may also have the member
 (:mod:`hasys.model.coded_messages`).
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ This module persists each override, notifies the agent and creates the reports. 
 :mod:`hasys.lease.holder`, and the safety argument is in docs/development/decisions/0005.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Each step may fail. Failures are shown in the status, because a guard that can be delayed may have to give up a lease.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Find what processes may have locked on other servers, and whether those servers can be reached."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

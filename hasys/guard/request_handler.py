@@ -1,7 +1,5 @@
 """Handle requests on the guard socket: authorize the caller, call the guard, and turn errors into replies."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path

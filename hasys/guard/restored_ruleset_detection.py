@@ -6,8 +6,6 @@ the boot ID in the only rule of an unused chain. After a restore the record name
 loaded on top of the existing table, the chain has two rules.
 """
 
-from __future__ import annotations
-
 import re
 
 from hasys.linux.procfs import boot_id

@@ -3,8 +3,6 @@
 The protocol is in docs/development/decisions/0046.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import math
 import socket

@@ -1,7 +1,5 @@
 """The file in which the agent of a pair tells its guard which groups have failed here, and which could start here."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import field
@@ -54,5 +52,5 @@ class ServiceReport:
                 {group: frozenset(others) for group, others in content["companions"].items()},
                 *(frozenset(content[key]) for key in ("ready", "stopped", "unreplicated", "vital")),
             )
-        except (OSError, ValueError, KeyError, TypeError, AttributeError):
+        except OSError, ValueError, KeyError, TypeError, AttributeError:
             return cls()

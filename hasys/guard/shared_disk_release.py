@@ -3,8 +3,6 @@
 The guard never waits for a disk itself. Forked processes do the waiting.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path

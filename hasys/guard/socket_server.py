@@ -4,8 +4,6 @@ It reads lines of bounded length, sends replies and pushes events. It does not i
 :data:`RequestCallback` after parsing. An invalid line causes only an error reply.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

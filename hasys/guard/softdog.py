@@ -4,8 +4,6 @@ A device may reset its machine later than its driver says, or never, and only a 
 softdog is exact, and the other device remains for a kernel that no longer runs timers.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.linux.procfs import read_value

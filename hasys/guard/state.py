@@ -1,7 +1,5 @@
 """The state that all components of the guard share: the persistent state, its file, and the current problems."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.guard.state_file import PersistentState, StateFile

@@ -5,8 +5,6 @@ directory, which is replaced atomically (write, sync, rename). It is valid only 
 holds after a reboot, and it disappears with ``/run``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Decide when a broken Active of a pair yields its groups without a leader (docs/development/decisions/0074)."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Mapping, Set

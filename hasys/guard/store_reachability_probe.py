@@ -1,7 +1,5 @@
 """Probe whether the stores on other machines are reachable, on each network, with small and large packets."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter

@@ -5,8 +5,6 @@ reachable, if a network of this node is unhealthy, or if the agent is not connec
 peer since it booted may start only the groups that it ran last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ with the change that it describes. It is also written to the crash log on disk (
 guard of the next boot. The field names of the report classes are JSON keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import fields, replace
 from typing import Any, TypeAlias, TypeVar
@@ -103,7 +101,7 @@ def _parse_report(raw: object, kind: type[ReportT]) -> ReportT | None:
     if not isinstance(raw, dict):
         return None
     values: dict[str, Any] = {f.name: raw[f.name] for f in fields(kind) if f.name in raw}
-    if not all(_VALIDATORS[str(f.type)](values[f.name]) for f in fields(kind) if f.name in values):
+    if not all(_VALIDATORS[f.type](values[f.name]) for f in fields(kind) if f.name in values):
         return None
     values = {
         name: normalize_text(restore_message_codes(value, raw)) if isinstance(value, str) else value
@@ -120,9 +118,9 @@ def normalize_text(text: str) -> str:
     return escape_to_one_line(text)[:MAX_TEXT_CHARS]
 
 
-_VALIDATORS: Mapping[str, Callable[[Any], bool]] = {
-    "int": is_bounded_integer,
-    "bool": lambda value: isinstance(value, bool),
-    "float": lambda value: isinstance(value, int | float) and 0 <= value < _MAX_TIMESTAMP,
-    "str": lambda value: isinstance(value, str) and len(value) <= MAX_LEGACY_TEXT_CHARS and value.isprintable(),
+_VALIDATORS: Mapping[object, Callable[[Any], bool]] = {
+    int: is_bounded_integer,
+    bool: lambda value: isinstance(value, bool),
+    float: lambda value: isinstance(value, int | float) and 0 <= value < _MAX_TIMESTAMP,
+    str: lambda value: isinstance(value, str) and len(value) <= MAX_LEGACY_TEXT_CHARS and value.isprintable(),
 }

@@ -5,8 +5,6 @@ fenced agent. The guard does the same work in a forked process and may escalate 
 :mod:`hasys.linux.disks.forced_unmount`.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

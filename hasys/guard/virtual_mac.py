@@ -4,8 +4,6 @@ The address filter rewrites frames after it has checked the lease, so only the h
 address. No interface is created, and no kernel setting changes. See docs/development/decisions/0058.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -15,8 +15,6 @@ The guard treats softdog (:mod:`hasys.guard.softdog`) in the same way, and arms 
 The kernel interface is described in Documentation/watchdog/watchdog-api.rst and drivers/watchdog/watchdog_dev.c.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Run work that may hang, such as disk I/O, sequentially in its own thread, with results delivered in the loop."""
 
-from __future__ import annotations
-
 import errno
 import json
 import queue

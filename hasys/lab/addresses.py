@@ -4,8 +4,6 @@ The log shows whether an address is *present* on an interface, even if it is blo
 whether a machine answers for it.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import select

@@ -7,8 +7,6 @@ A ``whole`` machine resembles a separate server on which the host's packages hav
 are present but not enabled, and files written below /etc, /srv or /var/lib stay on the machine's disk.
 """
 
-from __future__ import annotations
-
 from hasys.lab.cluster import Cluster, hasys_command
 from hasys.lab.lab import Lab
 from hasys.lab.machine import Machine

@@ -3,8 +3,6 @@
 This module uses no internals of hasys. It uses a cluster in the same way as an operator.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

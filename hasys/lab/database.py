@@ -1,7 +1,5 @@
 """Install PostgreSQL on lab machines as Debian's packages do, and write to it continuously from a client."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.lab.instruments import Instrument

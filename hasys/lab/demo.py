@@ -1,7 +1,5 @@
 """``hasys demo``: run a service behind a virtual IP on three machines, cut the power, and show the client's outage."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -4,8 +4,6 @@ The disk is a loop device on the host. All machines share one kernel, so a secon
 and only the watcher reveals it.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

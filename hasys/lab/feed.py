@@ -2,8 +2,6 @@
 exits.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

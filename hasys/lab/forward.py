@@ -3,8 +3,6 @@
 The addresses of a lab exist only in its namespaces. On the host the same address may belong to another machine.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Build Ethernet frames that ask one machine, by MAC address, whether it holds an IP address, and parse its replies."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Handles for the running probes and address watchers of a lab, with access to their recordings."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

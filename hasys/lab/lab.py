@@ -8,8 +8,6 @@ The lab is a context manager that creates everything on entry and always removes
 ...     n1.power_off()
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

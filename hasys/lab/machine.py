@@ -5,8 +5,6 @@ discarded with its addresses, nftables rules and neighbors. Only the disk direct
 same disk with everything else new.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

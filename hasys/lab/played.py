@@ -3,8 +3,6 @@
 No write that was acknowledged to the client may ever be lost.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -4,8 +4,6 @@ The manager runs on the lab's client machine, from which it can reach the cluste
 the host, where the browser can reach it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

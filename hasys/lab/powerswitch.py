@@ -5,8 +5,6 @@ and reports through its exit status. It sends requests over a Unix socket that t
 process.
 """
 
-from __future__ import annotations
-
 import json
 import socketserver
 import sys

@@ -6,8 +6,6 @@ client machine, whose kernel learns of a moved address from gratuitous ARP like 
 Usage: ``python -m hasys.lab.probe RECORD (icmp|http) ADDRESS[/PORT] --period SECONDS``
 """
 
-from __future__ import annotations
-
 import argparse
 import ipaddress
 import os

@@ -5,8 +5,6 @@ lab can read the file at any time, and killing the writer loses nothing. Times a
 which all namespaces share.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import time

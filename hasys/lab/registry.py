@@ -4,8 +4,6 @@ A lab owns exactly the directory ``/run/hasys-lab/<id>``, the network namespaces
 ``hasys-lab.<id>`` and the directory ``/var/tmp/hasys-lab.<id>``. Nothing else is ever removed.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import subprocess
@@ -70,7 +68,7 @@ class Record:
             return False
         try:
             pid, started = map(int, (self.folder / "owner").read_text().split())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return self._age_seconds() > 60  # incomplete: the owner died in claim()
         return started_at(pid) != started
 

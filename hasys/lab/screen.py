@@ -1,7 +1,5 @@
 """The output of the demo: a live display on a terminal, and plain timestamped lines elsewhere."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Run programs, enter network namespaces, and wait for conditions with a deadline and a descriptive error."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import subprocess

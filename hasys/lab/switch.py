@@ -5,8 +5,6 @@ family. It drops frames between two ports, so neither end gets any indication. T
 drops, which lets the lab observe an isolated machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from enum import Enum
 

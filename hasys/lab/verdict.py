@@ -17,8 +17,6 @@ request. Two machines held the address simultaneously if their holds intersect.
   when the watcher itself paused, which :func:`pauses` lists.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -10,8 +10,6 @@ Usage: ``python -m hasys.lab.watch RECORD INTERFACE IPV4 IPV6 --address A... --m
 In the recording, ``target`` is the address index x 256 + the machine index, and ``kind`` is ECHO or WHO_HAS.
 """
 
-from __future__ import annotations
-
 import argparse
 import ipaddress
 import os

@@ -7,8 +7,6 @@ row holds the unique number of its request in the recording.
 Usage: ``python -m hasys.lab.writer RECORD ADDRESS PASSWORDS [--patient]``
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import time

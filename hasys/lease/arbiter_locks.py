@@ -8,8 +8,6 @@ The disk protocol is in :mod:`hasys.lease.disk_lock`, the rights that a lock con
 caller passes the time, and reads and writes the disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import replace
 

@@ -12,8 +12,6 @@ in docs/development/decisions/0047.
     (:class:`StaleReadDetector`), and the storage is then refused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any, TypeAlias, TypeVar
 

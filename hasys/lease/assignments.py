@@ -3,8 +3,6 @@
 An assignment alone never permits a node to act. Only a grant does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -19,8 +19,6 @@ shows such histories for Mirrors). Where only a guard's report frees a group (tw
 This module does no I/O. The caller passes the time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

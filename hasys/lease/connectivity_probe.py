@@ -10,8 +10,6 @@ bytes), the number, the name, the JSON body, spaces up to the requested length, 
 bytes, truncated to 16 bytes.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import NamedTuple
@@ -88,7 +86,7 @@ def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None])
             return ProbeReply(node, number, _parse_path(path))
         if kind == _REQUEST and len(rest) == 1 and len(rest[0]) <= _MAX_LOST_PATHS:
             return ProbeRequest(node, number, _parse_path(path), frozenset(map(_parse_path, rest[0])))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         pass
     raise DatagramRefused("malformed", "invalid probe")
 

@@ -22,8 +22,6 @@ Lamport, "Disk Paxos" (ballots in one block per process); Chockler and Malkhi, "
 Coordination" (the delay).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import field, replace
 

@@ -4,8 +4,6 @@ Only a guard that reports a farm instance receives buckets in its grants, so a g
 them. This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 
 from hasys.lease.assignments import Assignments, GroupAssignment

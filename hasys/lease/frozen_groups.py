@@ -4,8 +4,6 @@ A frozen program still believes that it has the latest data. It may therefore co
 group in the meantime, which is more than a new right proves (docs/development/decisions/0075). This module does no I/O.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Hashable
 from dataclasses import dataclass

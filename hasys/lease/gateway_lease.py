@@ -4,8 +4,6 @@ This module implements rules 1 to 4 of docs/development/decisions/0046. It knows
 the caller passes the time, and sends and receives the datagrams.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ This module implements rules 5 to 10 of docs/development/decisions/0046. It does
 sends the datagrams, writes the records and carries out the returned effects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Set
 
 from hasys.lease.frozen_groups import CANNOT_THAW

@@ -15,8 +15,6 @@ n       a heartbeat: its fixed fields, then 8 bytes per group; an echo: its nonc
 ======  =====================================================================================================
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import struct

@@ -6,8 +6,6 @@ condition in a history that needs it.
 A renewal needs few conditions, because the leader that first granted the epoch ensured that every lower one had ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum

@@ -1,7 +1,5 @@
 """The part of a leader's rules that depends on the cluster's mode. It is derived from the policy record only here."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hasys.config import SAFE

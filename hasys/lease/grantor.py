@@ -10,8 +10,6 @@ A keep-alive counts for the conditions only if it confirms a grant of this leade
 sent after the election. Any other keep-alive may be old and is answered with a probe.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 

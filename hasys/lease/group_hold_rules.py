@@ -6,8 +6,6 @@ simulations check that nothing outside it ever happens. The safety arguments are
 (grants), 0005 (quorum overrides), 0007 (ownership tokens), and 0011, 0012 and 0046 (takeovers).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, Flag, auto
 

@@ -1,7 +1,5 @@
 """What a store knows about one node's guard, from its keep-alives and the grants that answered them."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ The target is before the round and not after it. After the round, a grant would 
 previous one, depending on small differences in when the acknowledgements arrive.
 """
 
-from __future__ import annotations
-
 from hasys.model.timing import Timing
 
 _MIN_HEARTBEAT_RATIO = 0.9

@@ -12,8 +12,6 @@ A group is held by exactly one :class:`~hasys.lease.group_hold_rules.HoldBasis`.
 extends and what ends each right.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol

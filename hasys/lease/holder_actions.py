@@ -1,7 +1,5 @@
 """The effects that a lease holder asks its guard to carry out, in order, and the error for a stale epoch."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.model.errors import Refused

@@ -5,8 +5,6 @@ only a newer grant can reopen it. A keep-alive therefore reports every bucket th
 open.
 """
 
-from __future__ import annotations
-
 from hasys.lease.holder_actions import SetBuckets
 from hasys.lease.wire import Grant, InstanceReport
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """The state of a lease holder: held groups, usable epochs, ownership tokens and the node's lease."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import field
 

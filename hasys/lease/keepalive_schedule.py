@@ -3,8 +3,6 @@
 This module does no I/O. The caller passes the time.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 

@@ -5,8 +5,6 @@ change. Safety never depends on whether a member is really absent or lost. This 
 is in docs/development/decisions/0076.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import replace
 

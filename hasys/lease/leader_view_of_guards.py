@@ -1,7 +1,5 @@
 """What the leading store knows about the guards, in the form that placement and status need."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

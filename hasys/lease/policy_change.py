@@ -10,8 +10,6 @@ nodes are never more than one mode apart. This module does no I/O. The safety ar
 docs/development/decisions/0049, and the simulation in tests/sim/grants runs this same code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import field, replace
 from enum import Enum, auto

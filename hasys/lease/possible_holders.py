@@ -6,8 +6,6 @@ This module does no I/O; the caller passes the time. :mod:`hasys.lease.grant_con
 answered no earlier leader. Both are in :class:`~hasys.lease.leader_view_of_guards.LeadershipProof`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ A record lets a node run a group without a lease, a router or a peer (docs/devel
 once it is certainly on the disk, and it must be reported for as long as it may be there. This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import field
 

@@ -6,8 +6,6 @@ bytes, truncated to 16 bytes. The fixed header has everything needed to decide w
 body is parsed only after the HMAC has been verified.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import hmac
@@ -300,7 +298,7 @@ def verify_signed(datagram: bytes, start: int, length: int, key_of: Callable[[st
         raise DatagramRefused("wrong-key", node)
     try:
         return node, json.loads(datagram[end:-MAC_LENGTH].decode())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise DatagramRefused("malformed", "body is not valid JSON") from None
 
 

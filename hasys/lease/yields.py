@@ -5,8 +5,6 @@ then announces it as yielded, which lets the peer take it over. The heartbeats o
 This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 
 from hasys.lease.holder import LeaseHolder

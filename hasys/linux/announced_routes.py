@@ -3,8 +3,6 @@
 No policy rule refers to their table, so the routes never affect forwarding. The message layout is in rtnetlink(7).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

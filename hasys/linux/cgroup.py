@@ -5,8 +5,6 @@ processes of a resource. ``<mount>`` is the hierarchy in which systemd tracks pr
 systemd's legacy mode the version 1 hierarchy ``name=systemd``. hasys uses no controller, so either is sufficient.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

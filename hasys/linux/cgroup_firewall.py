@@ -4,8 +4,6 @@ The BPF filter covers the IP sockets that were created in a cgroup or below it, 
 so a crash or a downgrade leaves no cgroup without a network.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

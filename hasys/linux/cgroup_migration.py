@@ -1,7 +1,5 @@
 """Move running processes between cgroups. The functions raise ``OSError``."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 A hung server still uses the CPU, writes log lines and runs commands that poll. None of that counts here.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

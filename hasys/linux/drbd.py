@@ -2,8 +2,6 @@
 output.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Awaitable, Callable
@@ -126,7 +124,7 @@ def _size_kib(file: Path) -> int:
     """Return the size in KiB from a sysfs file that counts 512-byte sectors, or 0 if it is unreadable."""
     try:
         return int(file.read_text()) // 2
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -3,8 +3,6 @@
 The events contain file handles, not descriptors. They therefore keep no mount busy, and no writer waits for the reader.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from abc import ABC, abstractmethod

@@ -4,8 +4,6 @@ A change of owner removes the setuid and setgid bits and the file capabilities, 
 removes the capabilities too, so the data comes first. All functions raise ``OSError``.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

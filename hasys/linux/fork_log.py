@@ -4,8 +4,6 @@ The kernel writes a record of each fork into a ring buffer for each CPU, and ove
 until a parent is needed. Unlike the process events connector, this also works in a PID namespace.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import struct

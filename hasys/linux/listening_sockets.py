@@ -1,7 +1,5 @@
 """Read the listening sockets of this machine from ``/proc``."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from ipaddress import IPv6Address, ip_address

@@ -1,7 +1,5 @@
 """Read which sockets of this machine are connected to its own listening sockets. Sockets are identified by inode."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -3,8 +3,6 @@
 A process that maintains a lease must never have to read its pages back from a disk that is busy or gone.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import gc

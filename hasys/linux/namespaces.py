@@ -1,7 +1,5 @@
 """Wrappers for the namespace and mount calls, as for the sandbox of a drill. All of them raise ``OSError``."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import pwd

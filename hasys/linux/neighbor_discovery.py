@@ -4,8 +4,6 @@ IPv4 uses ARP on a packet socket, and IPv6 uses neighbor solicitation on a raw I
 answers both, however busy its programs are, and neither leaves the link.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

@@ -3,8 +3,6 @@
 The message layouts are in netlink(7), rtnetlink(7), linux/if_link.h, linux/if_addr.h and linux/ip.h.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import ipaddress

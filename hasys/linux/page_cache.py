@@ -4,8 +4,6 @@ A cached page is charged to the memory cgroup of the process that brought it int
 read yet, that is the writer.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import re

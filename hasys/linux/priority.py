@@ -1,7 +1,5 @@
 """The scheduling priority of the processes that run consensus and grant leases."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

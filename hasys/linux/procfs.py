@@ -1,7 +1,5 @@
 """Read information about processes and the current boot from ``/proc``."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 The packets begin with the network header, as on a packet socket of type ``SOCK_DGRAM``. See packet(7).
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 

@@ -6,8 +6,6 @@ variable, nothing is sent. Sending never blocks and never fails, because a messa
 less than the work that it would delay.
 """
 
-from __future__ import annotations
-
 import array
 import os
 import socket

@@ -3,8 +3,6 @@
 A label (security context) has the form ``user:role:type:level``. Only its type decides what a service may access.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import stat

@@ -5,8 +5,6 @@ kernel deletes an IPv4 route together with its source, so a fence, which cannot 
 cut the node off until its next boot. An IPv6 route merely loses its source. The message layout is in rtnetlink(7).
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -1,7 +1,5 @@
 """Linux system calls that are missing from a Python built against older system headers, as conda's is."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Mapping, Sequence

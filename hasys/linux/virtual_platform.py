@@ -1,7 +1,5 @@
 """Recognize a virtual machine or a cloud instance by the names that its firmware reports."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.linux.procfs import read_value

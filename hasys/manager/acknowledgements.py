@@ -4,8 +4,6 @@ An acknowledged group no longer asks for attention. The acknowledgement lapses w
 when the group recovers, so a later problem asks for attention again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The certificate authorities for connections that the manager makes with the ``requests`` library."""
 
-from __future__ import annotations
-
 import os
 import ssl
 

@@ -1,7 +1,5 @@
 """The TLS certificate of the web interface: self-signed or provided by the user, and reloaded when it changes."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import ipaddress
@@ -109,7 +107,7 @@ def is_valid_for(certificate: Path, host: str) -> bool:
     try:
         extensions = x509.load_pem_x509_certificate(read_or_empty(certificate)).extensions
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (ValueError, x509.ExtensionNotFound):
+    except ValueError, x509.ExtensionNotFound:
         return False
     return _to_general_name(host) in names or _to_general_name(f"*.{host.partition('.')[2]}") in names
 
@@ -123,7 +121,7 @@ def _is_usable(certificate: Path, key: Path) -> bool:
         check_certificate(certificate, key)
         serialization.load_pem_private_key(key.read_bytes(), None)  # OpenSSL checks only the key's public part.
         period = read_validity(certificate)
-    except (ConfigRefused, ValueError, UnsupportedAlgorithm):
+    except ConfigRefused, ValueError, UnsupportedAlgorithm:
         return False
     now = datetime.datetime.now(datetime.UTC).timestamp()
     return (

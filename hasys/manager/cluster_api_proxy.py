@@ -1,7 +1,5 @@
 """Forward API calls from the browser to a cluster on behalf of the user. The cluster checks the permissions."""
 
-from __future__ import annotations
-
 import logging
 
 from google.protobuf.message import Message

@@ -1,7 +1,5 @@
 """Keep the certificate with which a manager or a fallback notifier connects to a cluster up to date."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

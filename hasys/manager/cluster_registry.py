@@ -1,7 +1,5 @@
 """The clusters that this manager watches. Each has a directory with a client.yaml, and a live state in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

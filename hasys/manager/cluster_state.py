@@ -3,8 +3,6 @@
 Each part of the state carries the revision of its last change, so that a browser receives only the differences.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence
 from dataclasses import dataclass, field, replace

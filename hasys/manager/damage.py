@@ -1,7 +1,5 @@
 """Check the manager's own files, and record their damage in its audit log."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from contextlib import suppress

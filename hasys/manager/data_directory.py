@@ -1,7 +1,5 @@
 """The layout of the manager's data directory."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The manager and the lab that started it exchange one JSON object per line over a
 the other end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

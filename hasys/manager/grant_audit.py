@@ -1,7 +1,5 @@
 """Copy the changes of roles from the clusters' events to the audit log, including those made on the command line."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

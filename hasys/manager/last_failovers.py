@@ -1,7 +1,5 @@
 """Derive the most recent failover of each group from a cluster's events. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 
 from hasys.api.schema.failover_timeline import SERVING_REASONS, START_REASONS, build_timeline

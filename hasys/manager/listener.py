@@ -1,7 +1,5 @@
 """Open the socket on which a web manager accepts browsers."""
 
-from __future__ import annotations
-
 import socket
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """The live stream to a browser: first everything that its user may see, then only the changes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from functools import partial

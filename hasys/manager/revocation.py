@@ -4,8 +4,6 @@ A cluster checks its own Access objects again when an operation starts, but only
 cancellations are derived from the current accounts, so they survive an unreachable cluster and a restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """The HTTP layer of the manager: RPCs, the live WebSocket stream, the files of the web interface, and the help."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import hmac
@@ -165,7 +163,7 @@ class Routes:
                 requester.session = await self.sessions.authenticate(secret)
                 requester.user = await self.accounts.find(requester.session.user_name)
                 requester.recently_authenticated = self.sessions.is_recently_authenticated(requester.session)
-            except (NotAuthenticated, NotFound):
+            except NotAuthenticated, NotFound:
                 requester.session = None
         return requester
 
@@ -192,9 +190,9 @@ class Routes:
                         await self._require_same_permissions(requester.current_user)
                     self.sessions.get(session.digest)
                     await socket.send_bytes(translate_response(message, language).SerializeToString())
-        except (NotAuthenticated, NotFound):
+        except NotAuthenticated, NotFound:
             await socket.close(_CLOSE_SESSION_ENDED)
-        except (Relist, Unavailable):  # The page reconnects, and receives what its user may see now.
+        except Relist, Unavailable:  # The page reconnects, and receives what its user may see now.
             await socket.close(_CLOSE_TRY_LATER)
         except (WebSocketDisconnect, RuntimeError) as error:
             if isinstance(error, RuntimeError) and "websocket.close" not in str(

@@ -1,7 +1,5 @@
 """Dispatch RPCs to the manager's services: the identity of the requester, access levels and the method table."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass

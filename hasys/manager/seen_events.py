@@ -1,7 +1,5 @@
 """Recognize an event that a node has reported without a leader when it arrives again. The module does no I/O."""
 
-from __future__ import annotations
-
 import zlib
 from collections import deque
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The manager process: assemble its components and run the HTTPS server."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -3,8 +3,6 @@
 The manager works and stores in English. Only a copy of a finished, redacted response is translated.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import TypeVar

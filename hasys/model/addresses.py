@@ -1,7 +1,5 @@
 """Convert IP addresses to their canonical form."""
 
-from __future__ import annotations
-
 import ipaddress
 from functools import lru_cache
 

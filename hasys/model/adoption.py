@@ -4,8 +4,6 @@ Each node completes a phase and reports that. The phase ends when all nodes have
 the agents act on it, an adoption ends in the same way whether or not the command that began it is still running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum

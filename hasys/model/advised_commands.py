@@ -1,7 +1,5 @@
 """Recognize the shell commands in a message, and quote their arguments, so that users can paste them."""
 
-from __future__ import annotations
-
 import re
 
 _PROGRAMS = (

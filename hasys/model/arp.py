@@ -1,7 +1,5 @@
 """Build and parse ARP packets (RFC 826) and the Ethernet frames that carry them."""
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 from functools import lru_cache

@@ -4,8 +4,6 @@ A location appears in the status and in events, so it must hold no password. res
 because they start further programs or look for credentials on the network.
 """
 
-from __future__ import annotations
-
 import re
 
 from hasys.model.coded_messages import msg

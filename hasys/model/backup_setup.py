@@ -1,7 +1,5 @@
 """The requests and replies with which backups are set up. They enter the history, so they have no plain secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

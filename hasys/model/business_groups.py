@@ -4,8 +4,6 @@ The label value ``plant 1/line 2, accounting`` puts a group into two business gr
 its lines. web/src/state/businessGroups.ts parses the value in the same way.
 """
 
-from __future__ import annotations
-
 from unicodedata import normalize
 
 LABEL = "hasys.business-group"

@@ -1,7 +1,5 @@
 """The names in the certificates that hasys issues by itself."""
 
-from __future__ import annotations
-
 import re
 
 ISSUER_ROLE = "issuer"

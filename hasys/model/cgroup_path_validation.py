@@ -1,7 +1,5 @@
 """Validate the external cgroups that are killed together with a group (``runsIn`` and systemd units)."""
 
-from __future__ import annotations
-
 import re
 from fnmatch import fnmatchcase
 

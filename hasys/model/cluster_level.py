@@ -13,8 +13,6 @@ derives the level of this version from both. Never assign an existing level to a
 of that level would receive data that it does not understand.
 """
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 
 BASE_LEVEL = 1

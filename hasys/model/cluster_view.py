@@ -4,8 +4,6 @@ The store's controllers build the view from the replicated objects and the leade
 from text. All times are in seconds on the leader's monotonic clock, and ``None`` means "never under this leader".
 """
 
-from __future__ import annotations
-
 from collections import ChainMap
 from collections.abc import Mapping
 from copy import copy

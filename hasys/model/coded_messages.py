@@ -8,8 +8,6 @@ An f-string, ``str.join`` and serialization return a plain string. To cross a pr
 A code is only for display and for tests. See "Messages and translations" in docs/development/README.md.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Callable, Iterable, Iterator
@@ -216,7 +214,7 @@ def _restore_coded_text(text: str, codes: str) -> str | None:
     entry = f" {codes}".partition(f" {_checksum(text)}")[2].partition(" ")[0]
     try:
         restored = _rebuild_from_structure(json.loads(entry), text, 0, 0)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return restored if restored == text else None
 

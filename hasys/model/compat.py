@@ -8,8 +8,6 @@ The phrases must not change while upgrades from commit 72836f7e are supported; t
 cluster level does not end that period: it covers only the stores, and a guard, agent, CLI or manager can be older.
 """
 
-from __future__ import annotations
-
 import re
 
 from hasys.model.coded_messages import CodedText, iter_coded_messages, msg

@@ -1,7 +1,5 @@
 """The names of a protected Docker Compose project, and what its unit reports to the comparison of the nodes."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The descriptions of data and services that an application has outside its group, with the commands that add them."""
 
-from __future__ import annotations
-
 import re
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """Parse the crontabs of Debian's cron and of cronie, and put their lines behind the gate of a group."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from bisect import bisect

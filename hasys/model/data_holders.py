@@ -4,8 +4,6 @@ This is the only interpretation of the records for code that does not maintain t
 the leader's view, and :mod:`hasys.api.schema.data_holders` applies it to stored objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Parse and format data rates and sizes, such as ``200MB/s``."""
 
-from __future__ import annotations
-
 import re
 
 _RATE = re.compile(r"(\d{1,6}(?:\.\d{1,3})?) ?([kMG]?)(i?)B/s", re.ASCII)

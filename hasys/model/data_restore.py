@@ -1,7 +1,5 @@
 """The records of ``hasys data restore``. Nodes store and exchange them as JSON, so their names must not change."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, tzinfo
 

@@ -7,8 +7,6 @@ can refuse one. Timeline numbers are PostgreSQL's; they are allocated here and n
 The field names, and the class names of the changes, match the protobuf schema and must not change.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.coded_messages import msg

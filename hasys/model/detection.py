@@ -4,8 +4,6 @@ The product of the two values is the detection time: the time without heartbeats
 docs/development/decisions/0051.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -6,8 +6,6 @@ a newer package on the Standby is harmless unless the Active holds it back, and 
 data.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import field

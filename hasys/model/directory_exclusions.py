@@ -7,8 +7,6 @@ whatever it matches is local as a whole. As in ``.gitignore``, a pattern without
 The decision is made one name at a time, because the file system never handles whole paths.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import os
 import re

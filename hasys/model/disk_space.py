@@ -1,7 +1,5 @@
 """When the disk of a node's data directory counts as nearly full."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 

@@ -1,7 +1,5 @@
 """Display names. A technical name is limited to lowercase ASCII, so a label holds the name that users see."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 DISPLAY_NAME_LABEL = "hasys.display"

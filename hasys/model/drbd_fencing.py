@@ -5,8 +5,6 @@ suspends I/O when it loses the peer, and its ``fence-peer`` handler returns once
 is none, and DRBD continues at once. The argument is in docs/development/architecture/writes.md.
 """
 
-from __future__ import annotations
-
 import re
 
 from hasys.model.mount_table import HOLD_DIRECTORY, HOLD_PREFIX

@@ -7,8 +7,6 @@ Sources: the DRBD 8.4 user's guide, "Status information in /proc/drbd"; drbdsetu
 9 prints them.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
@@ -259,7 +257,7 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
     """
     try:
         status = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise StatusParseError(
             msg("drbd_status.not_json", "drbdsetup status {resource}: the output is not JSON", resource=resource)
         ) from None
@@ -280,7 +278,7 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
         return Volume(
             _get_state(entry, "role"), _get_state(device, "disk-state"), _get_number(device, "size", 0), peers, blocked
         )
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise StatusParseError(
             msg(
                 "drbd_status.json_unparsable", "drbdsetup status {resource}: cannot parse the output", resource=resource

@@ -4,8 +4,6 @@ The DRBD resource file contains the whole plan in a comment. The file thus recor
 command can resume with the same minor number and port.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Collection, Iterable
@@ -81,7 +79,7 @@ def from_json(text: str) -> VolumePlan:
     try:
         fields = json.loads(text)
         return VolumePlan(**{**fields, "sides": tuple(ReplicaPlan(**replica) for replica in fields["sides"])})
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise Refused(
             msg(
                 "volume_plan.unreadable",

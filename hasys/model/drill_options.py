@@ -1,7 +1,5 @@
 """The options of a drill that inspects data, as opposed to one that tests a failover or the latest backup."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from datetime import UTC, datetime

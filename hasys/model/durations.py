@@ -1,7 +1,5 @@
 """Parse the durations of manifests and options. Offline commands use this module, so it imports no protobuf."""
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 

@@ -1,7 +1,5 @@
 """The error hierarchy. An error's class tells the caller whether to retry, fix the input or give up."""
 
-from __future__ import annotations
-
 
 class HasysError(Exception):
     """The base class of all hasys errors. The message is one line that says what failed, where, and how to fix it."""

@@ -8,8 +8,6 @@ Controllers and agents only name a reason and fill in its template. An unknown r
 an exception.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import StrEnum
 

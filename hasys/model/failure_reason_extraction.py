@@ -4,8 +4,6 @@ That is often not the last line: nginx ends with "still could not bind()", and p
 Such a line goes into events and the status, which every user can read, so each function hides the secrets in it.
 """
 
-from __future__ import annotations
-
 import re
 
 from hasys.model.coded_messages import verbatim

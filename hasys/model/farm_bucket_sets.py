@@ -3,8 +3,6 @@
 A set of buckets is an integer in which bit b stands for bucket b.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 BUCKET_COUNT = 256

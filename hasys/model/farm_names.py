@@ -3,8 +3,6 @@
 The instance of the farm ``web`` on node ``n1`` is a group named ``web@n1``.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import zlib
 

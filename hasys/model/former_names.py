@@ -3,8 +3,6 @@
 A command line that is stored, or sent to another node, uses the former names, because an older version may run it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """What the nodes report and do when the directories of an existing group change."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

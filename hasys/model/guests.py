@@ -1,7 +1,5 @@
 """The requests that ``hasys protect`` sends to the nodes for a libvirt guest, and their replies."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from hasys.model.service_protection import Findings

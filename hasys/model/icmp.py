@@ -1,7 +1,5 @@
 """ICMP echo requests (RFC 792, RFC 4443) and the Internet checksum."""
 
-from __future__ import annotations
-
 import struct
 
 _ECHO = struct.Struct("!BBHHHQ")

@@ -12,8 +12,6 @@ The names of the dataclasses and their fields are written to disk, sent to the d
 fields. They must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from typing import TypeAlias

@@ -5,8 +5,6 @@ number in the subject. Members accept each other only within one generation. See
 docs/development/decisions/0050-replacing-a-lost-peer.md.
 """
 
-from __future__ import annotations
-
 import hmac
 
 from hasys.model.coded_messages import msg

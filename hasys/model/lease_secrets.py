@@ -1,7 +1,5 @@
 """The cluster's lease secret, and the key that each node derives from it."""
 
-from __future__ import annotations
-
 import hmac
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """Log formatters, and escaping that keeps untrusted text on one line and free of terminal control characters."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

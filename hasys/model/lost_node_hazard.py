@@ -1,7 +1,5 @@
 """The ways in which a resource on a lost node can damage data even after every timeout has passed."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

@@ -1,7 +1,5 @@
 """The systemd services that belong to a machine rather than to an application."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 
 _ESSENTIAL = "hasys* systemd-* ssh sshd dbus* networking NetworkManager* getty@* serial-getty@* user@* ifup@*"

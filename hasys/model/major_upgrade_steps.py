@@ -1,7 +1,5 @@
 """The requests and reports that ``hasys postgresql upgrade`` exchanges with the agents."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

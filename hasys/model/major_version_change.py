@@ -6,8 +6,6 @@ them holds the database, so an upgrade that is interrupted before that step has 
 The field names, and the class names of the changes, match the protobuf schema and must not change.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from hasys.model.coded_messages import msg

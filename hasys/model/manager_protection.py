@@ -1,7 +1,5 @@
 """The settings of a protected web manager, which runs as a group. Every node of that group stores a copy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import field
 

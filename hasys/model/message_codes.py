@@ -1,7 +1,5 @@
 """The codes that identify a message to a program in another process, so that the program need not read its text."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from hasys.model.value_class import value_class

@@ -1,7 +1,5 @@
 """Monitor failures and the actions that they trigger."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from hasys.model.value_class import value_class

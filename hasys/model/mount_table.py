@@ -3,8 +3,6 @@
 Source: Documentation/filesystems/proc.rst in Linux, section 3.5.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import field

@@ -1,7 +1,5 @@
 """The network faults of a node, as shared by the agent, the guard, the leader and status output."""
 
-from __future__ import annotations
-
 from enum import Enum, IntEnum, StrEnum, auto
 
 from hasys.model.coded_messages import msg

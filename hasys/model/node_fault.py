@@ -1,7 +1,5 @@
 """The fault that a node of a pair announces to its peer, which cannot learn of it from a store."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from hasys.model.coded_messages import msg

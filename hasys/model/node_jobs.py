@@ -1,7 +1,5 @@
 """The requests and replies with which ``hasys rolling`` runs a command on a member (see :mod:`hasys.node.jobs`)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Operations that operators request, in the form that placement decisions use."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from enum import StrEnum
 

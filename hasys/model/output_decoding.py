@@ -1,7 +1,5 @@
 """Make the output of a program readable. On older Korean systems, some or all of it is in EUC-KR."""
 
-from __future__ import annotations
-
 import re
 
 _UNITS = (re.compile(rb"[^\n]+|\n"), re.compile(rb"[A-Za-z\x80-\xff]+|[^A-Za-z\x80-\xff]+"))

@@ -1,7 +1,5 @@
 """Compare package versions by the rules of deb-version(7), or by those of rpm if both have a distribution tag."""
 
-from __future__ import annotations
-
 import re
 from itertools import zip_longest
 

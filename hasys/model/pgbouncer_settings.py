@@ -1,7 +1,5 @@
 """Render the settings of PgBouncer, and interpret the output of a PgBouncer that checks them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -6,8 +6,6 @@ Records are immutable; use ``dataclasses.replace`` to change one. ``hasys/conver
 protobuf messages by field name, so the field names must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Set
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

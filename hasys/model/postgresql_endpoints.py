@@ -1,7 +1,5 @@
 """Interpret the settings that determine where a PostgreSQL server accepts connections."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import posixpath

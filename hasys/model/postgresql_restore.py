@@ -1,7 +1,5 @@
 """The request and the result of ``hasys postgresql restore``, which the CLI and the agent exchange as JSON."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """The answers of an agent to ``hasys postgresql config``, ``reload`` and ``restart``. They travel as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The requests and replies with which a Standby is prepared. They enter the history, so they have only names."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from hasys.model.service_protection import Findings

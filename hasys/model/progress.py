@@ -1,7 +1,5 @@
 """Estimate and describe the progress of long work: its rate, its remaining time, and the time without progress."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from hasys.model.coded_messages import join_texts, msg

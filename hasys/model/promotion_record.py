@@ -8,8 +8,6 @@ Placement applies these rules to choose a node. The node applies them again in t
 primary, so a choice from an outdated report cannot promote the wrong instance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ A replicated directory gets the files of another server, and is read-only on a S
 except those that the machine itself or hasys depends on.
 """
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """What a node reports about its quarantine to ``hasys data restore --quarantine``."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hasys.model.data_restore import Source

@@ -1,7 +1,5 @@
 """What the agent knows of a recovery kit (:mod:`hasys.features.backups.steps.kit`)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 KIT_NAME = "kit"

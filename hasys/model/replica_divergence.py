@@ -1,7 +1,5 @@
 """The message with which directories and databases report that a replica has diverged."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 
 

@@ -1,7 +1,5 @@
 """The request and the messages of ``hasys replica rebuild``, which the CLI, the agent and the status share."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hasys.model.coded_messages import join_texts, msg

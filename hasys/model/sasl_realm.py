@@ -1,7 +1,5 @@
 """The keys for SASL users whose realm is a host name, and the advice that makes them valid on every node."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import concat, msg
 
 REALM_KEY = "realm:"

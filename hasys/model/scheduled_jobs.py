@@ -3,8 +3,6 @@
 The paths appear in users' crontabs and in drop-ins, so they are a stored format.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

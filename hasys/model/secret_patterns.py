@@ -1,7 +1,5 @@
 """Hide the secrets that a pattern reveals in free text, such as the output of a program."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -5,8 +5,6 @@ a restart would only make it start over. The LSB exit statuses of ``status`` can
 collects the signals that programs use instead. It performs no I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

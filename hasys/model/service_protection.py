@@ -1,7 +1,5 @@
 """The facts about a running service, and the requests that ``hasys protect`` and ``hasys unprotect`` send to nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address

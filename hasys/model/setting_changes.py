@@ -1,7 +1,5 @@
 """The settings that ``hasys config`` shows and changes, as text."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from difflib import get_close_matches

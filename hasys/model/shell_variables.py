@@ -1,7 +1,5 @@
 """Replace the variables in a shell command whose values are known."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The backups of a group, which are snapshots in a restic repository, and the choice among them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Parse and validate the ``telemetry`` section of node.yaml, which configures ``hasys telemetry``."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Mapping
 from typing import Any

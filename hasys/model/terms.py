@@ -4,8 +4,6 @@ Text for people shows the standard term, and input may use either. JSON, gRPC, s
 name, because programs depend on it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -5,8 +5,6 @@ advice on converting it, and so is text that could be either Korean or another l
 store garbage in the cluster.
 """
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Callable
 

@@ -7,8 +7,6 @@ Sources: "One timing model" in the design; Gray and Cheriton, "Leases" (SOSP 198
 request was sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import fields, replace
 

@@ -1,7 +1,5 @@
 """The assumption under which each two-node policy guarantees that only one node serves a group."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.model.coded_messages import concat, join_texts, msg

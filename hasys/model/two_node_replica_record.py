@@ -5,8 +5,6 @@ copy, and publishes the result when the store is available. Another node may be 
 the record over, or under a quorum override. See docs/development/decisions/0025-postgresql-replica-record.md.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from hasys.model.database_replica_record import UNKNOWN_SYSTEM, ReplicaRecord

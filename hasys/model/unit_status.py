@@ -1,7 +1,5 @@
 """The properties of a systemd unit, as ``systemctl show`` prints them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Find the PostgreSQL settings that weaken what hasys guarantees. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from hasys.model.coded_messages import msg

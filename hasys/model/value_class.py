@@ -4,8 +4,6 @@ The lease of a guard keeps running while its successor loads. ``@dataclass(froze
 class, which took almost half of that time. :func:`value_class` compiles only ``__init__``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, fields
 from functools import total_ordering

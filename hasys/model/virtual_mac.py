@@ -1,7 +1,5 @@
 """The MAC address that can move between nodes together with a virtual IP."""
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import re

@@ -1,7 +1,5 @@
 """Weekly time windows, such as the hours of a notification rule or of a verification."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
@@ -63,7 +61,7 @@ def get_time_zone(name: str) -> tzinfo:
     """Return the named time zone, or UTC if this machine lacks it. Work at the wrong hour is better than none."""
     try:
         return ZoneInfo(name) if name else UTC
-    except (ValueError, OSError, KeyError):  # KeyError: the zone is not installed
+    except ValueError, OSError, KeyError:  # KeyError: the zone is not installed
         return UTC
 
 

@@ -1,7 +1,5 @@
 """The modules that ship with this version of hasys, and the parts that any module can include."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path

@@ -3,8 +3,6 @@
 The whole module is read before use, and all errors are reported together.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field

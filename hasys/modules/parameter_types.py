@@ -1,7 +1,5 @@
 """The types of module parameters, and a parser for each type."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TypeAlias
 

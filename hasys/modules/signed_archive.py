@@ -4,8 +4,6 @@ The key shows the user who wrote the module. The signature (Ed25519, RFC 8032) c
 archive is not read before the signature has been verified.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io
@@ -64,7 +62,7 @@ def unpack(data: bytes, source: str) -> tuple[dict[str, str], str]:
             raise ValueError(header["format"])
         public, signature = (base64.b64decode(header[name], validate=True) for name in ("key", "signature"))
         key = Ed25519PublicKey.from_public_bytes(public)
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise Refused(
             msg(
                 "module_archive.not_an_archive",
@@ -122,7 +120,7 @@ def load_or_create_key(file: Path) -> Ed25519PrivateKey:
         file.parent.mkdir(parents=True, exist_ok=True)
         create_and_sync_file(file, pem)
         return key
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         pass
     raise Refused(
         msg(

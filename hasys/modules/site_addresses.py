@@ -1,7 +1,5 @@
 """Give each site its own virtual IP in a module's manifest, when some servers are in other networks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 import yaml

@@ -13,8 +13,6 @@ Substitution works on the source text, so the manifest keeps the author's commen
 more than one YAML value, whatever the user entered.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 ``hasys/lab/played.py`` runs the test on a lab cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any

@@ -1,7 +1,5 @@
 """Give checks read access to the state that the agent already holds about this node and the groups."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """The interface that every check implements, with its context, its result and shared helpers."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import field

@@ -3,8 +3,6 @@
 Only ``show`` commands are sent. hasys never changes the configuration of the daemon.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re
@@ -160,7 +158,7 @@ async def query_daemon(
                 sessions = await client.list_sessions()
                 exported = [a for a in addresses if await client.is_exported(a, sessions[ip_version(a)])]
                 return BgpState(client.name, "", sessions, frozenset(exported))
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             continue
         except PermissionError:
             error = msg("bgp.socket_denied", "no permission to open {path}; run this as root", path=path)

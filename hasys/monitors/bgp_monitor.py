@@ -4,8 +4,6 @@ A node that cannot announce is cut off from its clients like a node whose gatewa
 reported as a network fault of that level. The fault is that of a pseudo-interface for each IP version.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

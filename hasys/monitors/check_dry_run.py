@@ -3,8 +3,6 @@
 The check runs in a separate process (``hasys.node.diagnostics_helper``) and does not affect the agent's monitors.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterable

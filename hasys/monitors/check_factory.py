@@ -1,7 +1,5 @@
 """Create the check, the evaluation policy and the schedule for a monitor spec."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ processes that a restart command starts belong to the group instead: they keep r
 Those that a tracking check starts belong to the machine, and are moved to a cgroup that is never killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """Measure and check CPU and memory utilization, in percent."""
 
-from __future__ import annotations
-
 import psutil
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """Check whether this node's replica of a database is fit to serve reads."""
 
-from __future__ import annotations
-
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.coded_messages import concat, msg
 from hasys.monitors.agent_state_for_checks import AgentState

@@ -3,8 +3,6 @@
 The sources are /proc/net/route and /proc/net/ipv6_route; see proc(5).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import threading
 from collections.abc import Iterator

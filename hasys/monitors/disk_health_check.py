@@ -4,8 +4,6 @@ Every operation that can block on a disk runs in a separate process that is kill
 hang the agent. A process that cannot be killed is abandoned, and no other is started while it exists.
 """
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import last_line

@@ -1,7 +1,5 @@
 """Check the phase and location of another group."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import instance_name
 from hasys.monitors.agent_state_for_checks import AgentState

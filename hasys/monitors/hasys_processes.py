@@ -3,8 +3,6 @@
 The check runs in the agent, so the agent itself is known to be alive.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator, Sequence
@@ -54,5 +52,5 @@ def _resident_bytes(pid: int) -> int:
     """Return the resident memory of a process, or 0 if the process has exited."""
     try:
         return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * _PAGE_BYTES
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0

@@ -4,8 +4,6 @@ The inventory changes nothing. It runs in a separate process (``hasys.node.diagn
 blocks nothing else.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import os
@@ -170,7 +168,7 @@ def detect_file_type(path: str) -> api.PathFacts:
     """Return the kind of file at ``path``, following symbolic links."""
     try:
         mode = os.stat(path).st_mode
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return api.PathFacts(path=path)
     kind = _FILE_KINDS.get(stat.S_IFMT(mode), "other")
     return api.PathFacts(path=path, kind=kind, executable=kind == "file" and bool(mode & 0o111))

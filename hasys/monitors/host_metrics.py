@@ -1,7 +1,5 @@
 """Collect the hardware description and load metrics of this host for display to remote users."""
 
-from __future__ import annotations
-
 import os
 import platform
 import time

@@ -1,7 +1,5 @@
 """Check the status code and content of an HTTP response."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import socket

@@ -5,8 +5,6 @@ before it is trusted again, and that time grows with each new failure (as in rou
 link therefore does not move groups back and forth. The module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Check the throughput of an interface in bytes per second, received and sent combined."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import anyio

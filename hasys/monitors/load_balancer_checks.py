@@ -1,7 +1,5 @@
 """Health checks for the backend servers of a load balancer, built from the checks that monitors use."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import anyio

@@ -14,8 +14,6 @@ clears one. When as many consecutive results are inconclusive as the failure thr
 alert and takes no other action.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from hasys.model.coded_messages import msg

@@ -3,8 +3,6 @@
 The checks read the kernel's mount table, which never waits for a disk.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

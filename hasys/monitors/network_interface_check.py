@@ -1,7 +1,5 @@
 """Check that this node's interfaces are up and have a carrier, and that its addresses are present."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping
 

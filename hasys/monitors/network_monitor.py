@@ -5,8 +5,6 @@ kernel reports link changes immediately; gateways and members are probed a few t
 listeners also detect foreign hosts that claim one of this node's addresses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging

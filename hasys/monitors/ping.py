@@ -1,7 +1,5 @@
 """Check that other hosts, or this node's default gateways, answer ICMP echo requests."""
 
-from __future__ import annotations
-
 import ipaddress
 import secrets
 import socket

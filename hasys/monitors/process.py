@@ -1,7 +1,5 @@
 """Check for the presence or number of processes, selected by name or by a command line pattern."""
 
-from __future__ import annotations
-
 import fnmatch
 import re
 

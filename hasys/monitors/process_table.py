@@ -1,7 +1,5 @@
 """Scan the processes of this host once for all monitors that run at the same time."""
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -4,8 +4,6 @@ Exit status 0 means healthy. If the spec has bounds, the last line of output mus
 times out is killed together with its descendants.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

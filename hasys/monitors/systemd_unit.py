@@ -1,7 +1,5 @@
 """Check whether a systemd unit is running, not started, crashed, hung, or restarting repeatedly."""
 
-from __future__ import annotations
-
 import anyio
 
 from hasys.model.coded_messages import msg

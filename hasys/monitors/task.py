@@ -4,8 +4,6 @@ Checks start at multiples of their interval on a common clock. Monitors with the
 time and can share what they read, such as a single scan of /proc.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Check that a TCP port accepts connections and sends the expected response."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time
@@ -67,7 +65,7 @@ class TcpCheck(Check):
         while len(received) < MAX_RESPONSE_BYTES:
             try:
                 received += await stream.receive(4096)
-            except (anyio.EndOfStream, anyio.BrokenResourceError):
+            except anyio.EndOfStream, anyio.BrokenResourceError:
                 break
             if expected in received:
                 return True

@@ -1,7 +1,5 @@
 """Detect a TCP socket that connected to itself although nothing listens on the port."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

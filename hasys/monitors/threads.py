@@ -4,8 +4,6 @@ A call that hangs cannot be killed, so its thread is abandoned. Each caller has 
 cannot make another call until the previous one has returned.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Check that a program listens on a UDP port. The only evidence that none does is an ICMP error from its host."""
 
-from __future__ import annotations
-
 import errno
 import math
 import socket

@@ -1,7 +1,5 @@
 """Check a service at the virtual IP of its group, where clients connect."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import cache

@@ -3,8 +3,6 @@
 The amount in sync is not updated for a disconnected peer, so the check uses the last value known to this node.
 """
 
-from __future__ import annotations
-
 from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
 from hasys.model.coded_messages import concat, join_texts, msg

@@ -1,7 +1,5 @@
 """Complete the address that the user gave for a virtual IP."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Find the configuration of the node that a command runs on."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from pathlib import Path

@@ -4,8 +4,6 @@ It runs as ``python -m hasys.node.diagnostics_helper``. Because it is a separate
 cannot delay the store's heartbeats.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

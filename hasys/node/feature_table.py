@@ -1,7 +1,5 @@
 """What the features add to the work on one machine. See :mod:`hasys.util.features`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 

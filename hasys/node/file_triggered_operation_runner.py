@@ -5,8 +5,6 @@ scripts written for HA_SYS. Any user who can write to the directory can move gro
 world-writable.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import time

@@ -5,8 +5,6 @@ the agent. A job is independent of all hasys processes, so dpkg is never interru
 which ensures that a job starts at most once.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

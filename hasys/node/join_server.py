@@ -8,8 +8,6 @@ confirmation that the files are on its disk. Only then does the server delete it
 :mod:`hasys.api.join.protocol` explains why a man in the middle learns nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets
@@ -161,7 +159,7 @@ class JoinServer:
             else:
                 await send_message(writer, {**response, **self._build_introduction(invitation.member)})
                 await self._transfer_files(reader, writer, invitation, client_id)
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             raise
         except (HasysError, OSError) as e:  # A problem with the disk or the files of this machine.
             reason = str(e)[:500]

@@ -1,7 +1,5 @@
 """Collect the part of a support archive that describes this machine. It needs no running process of hasys."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

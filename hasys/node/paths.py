@@ -1,7 +1,5 @@
 """Standard locations on a node. Every command loads this module, so it imports little."""
 
-from __future__ import annotations
-
 from hasys.portable import host
 
 CLUSTERS_DIR = host.CLUSTERS_DIR

@@ -1,7 +1,5 @@
 """The common entry point of a node's processes. It does not import click, so that they can start without it."""
 
-from __future__ import annotations
-
 import sys
 import traceback
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Run the system programs that inspect and control a service."""
 
-from __future__ import annotations
-
 from hasys.model.unit_status import UnitStatus, parse_units
 from hasys.util import commands, systemd
 

@@ -1,7 +1,5 @@
 """Find partly restored data on this machine, before hasys gives up control of it. This needs no running node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Send and receive secret sets in envelopes."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 
@@ -30,7 +28,7 @@ def open_envelope(config: NodeConfig, envelope: Envelope) -> dict[str, str]:
         private_key = file.read_bytes()
         file.unlink()
         return envelopes.unseal(private_key, envelope.sealed)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         raise Refused(msg("backup_setup.key_lost", "cannot decrypt the secrets; run the command again")) from None
 
 

@@ -1,7 +1,5 @@
 """Carry out a step (:mod:`hasys.api.schema.node_steps`) in a process of its own."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Sequence

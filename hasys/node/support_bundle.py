@@ -1,7 +1,5 @@
 """Collect diagnostic data without secrets into one archive."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

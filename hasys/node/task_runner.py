@@ -5,8 +5,6 @@ The store calls ``launch``, which starts ``run`` independently of all hasys proc
 standard input has the task's secrets.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -3,8 +3,6 @@
 The witness's store starts this as ``python -m hasys.node.witness_job_step CONFIG OPERATION``.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

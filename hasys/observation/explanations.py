@@ -1,7 +1,5 @@
 """Explain from a guard's status why a group waits, or is impaired, on a node without a leader."""
 
-from __future__ import annotations
-
 import math
 
 from hasys.model.coded_messages import join_texts, msg

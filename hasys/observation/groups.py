@@ -1,7 +1,5 @@
 """Build the status of the groups from one node's observation, with the code that a leader uses."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Mapping
 from typing import Any

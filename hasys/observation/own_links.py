@@ -4,8 +4,6 @@ Such a server must not be told that the others are off. They have probably taken
 to it when its network returns.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing

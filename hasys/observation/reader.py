@@ -3,8 +3,6 @@
 Their own clients are not used, because those would load anyio into the store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Lay what one node observes over a status that was built without a majority."""
 
-from __future__ import annotations
-
 from hasys.api.schema.failure_history import FailureHistory
 from hasys.api.schema.prose_fields import set_prose
 from hasys.model.coded_messages import join_texts, msg

@@ -1,7 +1,5 @@
 """Find the resource agents on this node, and read their metadata. Every function that touches an agent blocks."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The environment in which an agent runs, and the times that apply to its actions."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

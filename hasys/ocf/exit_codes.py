@@ -1,7 +1,5 @@
 """The exit codes of an agent, the recovery that each one calls for, and the reason that the agent prints."""
 
-from __future__ import annotations
-
 import re
 from enum import Enum, IntEnum, auto
 

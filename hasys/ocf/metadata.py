@@ -3,8 +3,6 @@
 The parser is lenient, because few agents conform to the schema of the specification exactly.
 """
 
-from __future__ import annotations
-
 import re
 import textwrap
 from dataclasses import dataclass

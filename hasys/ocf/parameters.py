@@ -1,7 +1,5 @@
 """Check the parameters of a resource against the metadata of its agent."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple

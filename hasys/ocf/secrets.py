@@ -1,7 +1,5 @@
 """Read the secret parameters of a resource, and keep them out of messages."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -4,8 +4,6 @@ While both managers may be involved, the role table does not apply: the group is
 service already runs, or to no node. See :mod:`hasys.model.adoption`.
 """
 
-from __future__ import annotations
-
 from hasys.model.adoption import AdoptionPhase, explain_handover
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg

@@ -3,8 +3,6 @@
 Without an agent, a group's programs run unmonitored. That is better than a fence after which no node starts them.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node

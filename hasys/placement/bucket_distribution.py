@@ -1,7 +1,5 @@
 """Distribute a farm's buckets by weight, moving as few as possible because each move disrupts clients."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.model.farm_bucket_sets import ALL_BUCKETS, BUCKET_COUNT, iter_buckets

@@ -4,8 +4,6 @@ A synchronous standby has every acknowledged commit. A member of a quorum can fe
 members are reachable. An asynchronous standby may lack commits, so it takes over only from a primary that has failed.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group

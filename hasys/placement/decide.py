@@ -10,8 +10,6 @@ Read next: :mod:`hasys.placement.role_table` for the role table, :mod:`hasys.pla
 outcomes, and :mod:`hasys.placement.operations` for operators' commands.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.model.cluster_view import ClusterView

@@ -4,8 +4,6 @@ All changes that concern one group, node or operation are written in one conditi
 half of them. A write that loses a race changes nothing, and the next pass decides again.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hasys.model.placement_records import Record

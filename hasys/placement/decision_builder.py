@@ -4,8 +4,6 @@ Later steps of a decision see the effects of earlier ones. For example, a draine
 pass, and a phase is computed from the assignment that was just made. Each call of ``decide`` uses a new builder.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model import event_catalog, placement_records

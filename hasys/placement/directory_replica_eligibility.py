@@ -5,8 +5,6 @@ flushed to disk. A rebooted replica is permitted only after no in-sync replica h
 bound, since the last primary could continue alone and drop replicas for that long.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import replace

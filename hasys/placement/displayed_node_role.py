@@ -1,7 +1,5 @@
 """The role of a node in a group as users see it: Active, Standby, or the reason why it is neither."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState, Phase, boot_hash

@@ -1,7 +1,5 @@
 """Drain a node. Its groups move elsewhere, and it receives none until it is undrained."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import Group, Operation

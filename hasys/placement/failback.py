@@ -5,8 +5,6 @@ node that meets more of its placement preferences or has a higher priority, once
 configured time.
 """
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import Phase

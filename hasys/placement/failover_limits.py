@@ -4,8 +4,6 @@ The record holds the epochs of the failovers that count. Only the leader that sa
 leader counts earlier failovers from its own election, so it may wait longer than necessary but never too briefly.
 """
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
 from hasys.model.timing import format_seconds

@@ -1,7 +1,5 @@
 """Explain the timing of a failover: how long detection took, and what the new node waited for."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView, Group, Node
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Assignment

@@ -1,7 +1,5 @@
 """Place a farm's relay. The farm is itself a group on one node, which forwards clients to the other nodes."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Phase

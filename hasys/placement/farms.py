@@ -4,8 +4,6 @@ Each farm instance is a group with a single node, and is otherwise handled like 
 instances that can serve with those that have clients, so no history is kept here.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ because a node whose guard is dead may still run programs and keep disks mounted
 failure is left to an operator, because power-cycling a machine in a loop fixes nothing.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import Node, Operation

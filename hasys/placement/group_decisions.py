@@ -5,8 +5,6 @@ The pass continues any move in progress, applies the role table (see :mod:`hasys
 :mod:`hasys.placement.previous_holder_wait`), and records the resulting phase.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

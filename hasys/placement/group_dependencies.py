@@ -6,8 +6,6 @@ docs/development/decisions/0030). This module therefore never takes a group from
 missing, and the assigned node waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

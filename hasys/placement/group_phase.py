@@ -1,7 +1,5 @@
 """Derive the phase of a group from its assignment and the last reported states of its resources."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView, Group, Resource
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.message_codes import Reason

@@ -8,8 +8,6 @@ In a two-node cluster, the surviving node needs no majority if the policy lets i
 ``safe`` no group is ever redundant. In both cases the event for the lost node serves as the alert.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node, Role

@@ -7,8 +7,6 @@ with a ``with`` rule is a *follower*, and the group that it names is its *anchor
 Read next: :mod:`hasys.placement.rule_enforcement`, which acts on a violated rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from hasys.model.cluster_view import ClusterView, Group

@@ -4,8 +4,6 @@ The Active's agent does the work (:mod:`hasys.reconciler.groups.restart`). The a
 fault during a restart is handled as at any other time.
 """
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase, ResourceState

@@ -1,7 +1,5 @@
 """Keep a planned move pending, for a limited time, while the groups that it would stop run scheduled jobs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from dataclasses import replace

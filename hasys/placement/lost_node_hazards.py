@@ -1,7 +1,5 @@
 """Explain why a group waits until its lost node is known to have stopped. The lease layer enforces the wait."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView, Group, Node, Resource
 from hasys.model.coded_messages import msg
 from hasys.model.lost_node_hazard import Hazard

@@ -4,8 +4,6 @@ The leader treats a group in maintenance mode as paused, and assigns no group to
 do the rest (:mod:`hasys.reconciler.groups.supervision`). Leases and fencing are not affected.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType

@@ -5,8 +5,6 @@ fault that all nodes share moves nothing. A recovered link is not trusted immedi
 a flapping link does not drag groups back and forth.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.model.cluster_view import ClusterView, Group

@@ -4,8 +4,6 @@ A node is in contact while it *confirms*, which means that its keep-alives name 
 not receive must lose its groups like an unreachable one, so the timeout counts from the last confirmation.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from hasys.model import compat

@@ -1,7 +1,5 @@
 """The reconcile pass for one node, which records its state and clears flags when the node returns."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import Group

@@ -3,8 +3,6 @@
 Among the eligible nodes, the highest priority wins and the name breaks ties. There are no scores and no stored state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hasys.model.cluster_view import ClusterView, Group

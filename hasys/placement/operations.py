@@ -5,8 +5,6 @@ Operations change the same assignment as automatic decisions do, and skip checks
 break the guarantee that two nodes never hold a group (S1), which the grants enforce.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from datetime import UTC, datetime

@@ -3,8 +3,6 @@
 The node is rebooted once, after the group has been fenced there, and only if it holds no other group.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.coded_messages import msg

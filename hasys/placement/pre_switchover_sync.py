@@ -5,8 +5,6 @@ synchronous standby, and a directory primary sends that node the final batch whe
 is renewed, so an abandoned move does not leave commits waiting for a WAN link.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType

@@ -3,8 +3,6 @@
 Such a node may hold the group under a quorum override, may be lost, or may be unable to release it.
 """
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import concat, msg
 from hasys.model.message_codes import Reason, ReasonKind

@@ -3,8 +3,6 @@
 :mod:`hasys.model.promotion_record` has the rules.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group

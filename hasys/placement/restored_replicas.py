@@ -7,8 +7,6 @@ newer data than all the others. Otherwise the group is blocked, and its status o
 The replicas of directories are compared in :mod:`hasys.placement.directory_replica_eligibility`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

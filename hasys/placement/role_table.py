@@ -4,8 +4,6 @@ Every automatic move of a group is a row of this table. The tests check it cell 
 generated from it. Operators' commands bypass the table, so neither Manual nor a pause stops them.
 """
 
-from __future__ import annotations
-
 import math
 from enum import StrEnum
 

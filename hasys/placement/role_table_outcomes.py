@@ -4,8 +4,6 @@ A function may return a phase override, which is the phase and reason of a group
 Otherwise the phase is derived from the group's resources.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial

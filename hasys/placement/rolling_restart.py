@@ -1,7 +1,5 @@
 """Restart a farm one node at a time. Each instance stops gracefully, and must serve again before the next stops."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import Operation, OperationType

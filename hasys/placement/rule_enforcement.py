@@ -5,8 +5,6 @@ written together with a new assignment, and the agent starts no resource while i
 therefore never run on one node, even while they exchange their nodes.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation

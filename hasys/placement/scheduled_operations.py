@@ -8,8 +8,6 @@ expected. So does an operation whose requester has lost the necessary permission
 late it is.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import Operation, OperationType

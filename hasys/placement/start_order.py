@@ -4,8 +4,6 @@ A resource starts when all resources that it names are up, so independent branch
 reverse: a resource stops when no resource that depends on it is left. The functions here are pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import Enum, auto
 

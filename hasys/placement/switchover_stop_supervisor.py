@@ -1,7 +1,5 @@
 """Supervise a planned move, which waits a limited time for the old node to stop the group."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import Group, OperationType, Resource
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import ResourceState

@@ -1,7 +1,5 @@
 """Decide whether a replica record can be trusted in the last-node mode, in which a primary acts without the store."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.placement.node_conditions import has_recent_contact

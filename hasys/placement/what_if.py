@@ -3,8 +3,6 @@
 The functions run the leader's own decision on a modified copy of its view, and write nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """The rules by which Windows access control lists (ACLs) replace file modes. This module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """File descriptors, locks, durability and access rights. Errors are :class:`OSError`."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -1,7 +1,5 @@
 """The standard directories of this machine, the rights of the current user, and the identity of boots and processes."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """The media types of the files that the web manager serves."""
 
-from __future__ import annotations
-
 import mimetypes
 
 from hasys.portable import IS_WINDOWS

@@ -1,7 +1,5 @@
 """The event loop, the signals and the resource limits of the store process."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The socket options that differ between Linux and Windows. Errors are :class:`OSError`."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

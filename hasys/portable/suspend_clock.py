@@ -7,8 +7,6 @@ counts whole seconds. A new process makes no assumption about the time before it
 restart.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NoReturn
 

@@ -1,7 +1,5 @@
 """Text editors and the encoding of redirected output."""
 
-from __future__ import annotations
-
 import shlex
 
 from hasys.portable import IS_WINDOWS

@@ -1,7 +1,5 @@
 """The components of the agent that the groups and the node services of all kinds share."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -4,8 +4,6 @@ The cache never holds a resource whose kind is not loaded. A Standby has therefo
 and no other component has to allow for a missing kind.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence

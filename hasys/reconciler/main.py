@@ -5,8 +5,6 @@ addresses stay in place and the next agent adopts them. The supervisor, not the 
 planned shutdown of the node.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -1,7 +1,5 @@
 """A base class for components that send state whenever it may have changed, and retry on failure."""
 
-from __future__ import annotations
-
 import logging
 from abc import ABC, abstractmethod
 

@@ -3,8 +3,6 @@
 Each key has its own task. Bursts of wake-ups are coalesced, and failures are retried with backoff.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from collections.abc import Awaitable, Callable

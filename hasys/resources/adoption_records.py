@@ -1,7 +1,5 @@
 """Record under ``runDir`` what was started, so that the next agent can adopt it. The records end with a reboot."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path
@@ -26,7 +24,7 @@ class RuntimeRecords:
         """Return the record of a resource, or None if it is missing, unreadable or from an earlier boot."""
         try:
             raw = json.loads(self._path(group, name).read_bytes())
-        except (OSError, ValueError, RecursionError):
+        except OSError, ValueError, RecursionError:
             return None
         return raw if isinstance(raw, dict) and raw.get("boot") == self.boot_id else None
 

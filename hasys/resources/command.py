@@ -9,8 +9,6 @@ succeed. Otherwise a node where the command fails would keep the group from movi
 A Command with ``standby`` has no undo, and owns no processes. See :mod:`hasys.resources.role_scripts`.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from dataclasses import replace

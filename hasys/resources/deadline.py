@@ -1,7 +1,5 @@
 """A time limit for a start or a stop that begins again whenever the work makes progress."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Self, TypeAlias

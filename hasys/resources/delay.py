@@ -1,7 +1,5 @@
 """Driver for Delay resources, which pause the start sequence once per epoch. An agent restart does not wait again."""
 
-from __future__ import annotations
-
 import anyio
 
 from hasys.api.schema.kinds.delay import KIND

@@ -4,8 +4,6 @@ These calls have their own threads, because the agent needs its small thread poo
 docs/development/decisions/0110-child-processes.md explains why they do not run in a child process.
 """
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Look up what a resource does in a drill."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import Resource, resource_kind
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import Driver, DriverContext

@@ -1,7 +1,5 @@
 """The interface between the reconciler and the resource drivers."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import field, replace

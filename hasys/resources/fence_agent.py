@@ -8,8 +8,6 @@ Secrets are read from a file on this node and passed only on standard input. The
 environment or a log.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

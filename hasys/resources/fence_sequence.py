@@ -4,8 +4,6 @@ Each round tries every level once, in order, so a device that does not respond d
 A level succeeds only if all of its devices do.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """Stop the timers of a group. The cleanup after a fence needs this without the code of the ScheduledJobs kind."""
 
-from __future__ import annotations
-
 import logging
 import os
 from contextlib import suppress

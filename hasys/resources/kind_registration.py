@@ -1,7 +1,5 @@
 """The description of how a node runs one kind of resource. See "Adding a kind of resource" in docs/development."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast

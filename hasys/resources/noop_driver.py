@@ -1,7 +1,5 @@
 """A placeholder driver for a resource that runs only on other nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import anyio

@@ -1,7 +1,5 @@
 """Remove the addresses, processes and mounts of a group that must not run on this machine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable
 from glob import glob
 from pathlib import Path

@@ -5,8 +5,6 @@ or whatever a preceding command or service creates. Interfaces are covered by :m
 data replicas by the store's replica record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from hasys.api.schema.kinds import Resource

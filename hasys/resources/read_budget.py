@@ -4,8 +4,6 @@ A limit on each file or on the depth does not suffice: ten files that include th
 of orders.
 """
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The registry of the implementations of all resource kinds, and the factory for their drivers."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from functools import cache
 from pkgutil import resolve_name

@@ -4,8 +4,6 @@ Such scripts reconfigure a service that hasys does not own, and that may run on 
 start are therefore never killed. The role is recorded until the next boot, so that a new agent repeats no script.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import signal

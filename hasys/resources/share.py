@@ -5,8 +5,6 @@ survives a reboot. Closing a share also closes whatever the server holds open be
 unmounted.
 """
 
-from __future__ import annotations
-
 import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
@@ -170,7 +168,7 @@ class NfsExporter(ShareExporter):
     def _nfsd_not_running_error(self) -> str:
         try:
             is_running = int((self.NFSD_DIR / "threads").read_text()) > 0
-        except (OSError, ValueError):
+        except OSError, ValueError:
             is_running = False
         return (
             ""

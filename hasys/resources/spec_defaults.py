@@ -1,7 +1,5 @@
 """Read fields of a spec, applying the defaults from the schema."""
 
-from __future__ import annotations
-
 from google.protobuf.message import Message
 
 from hasys.model.addresses import strip_prefix_length

@@ -8,8 +8,6 @@ The term, log index and epochs jump far ahead of anything that was written after
 that saw the lost changes therefore never regard the restored state as older than what they know.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 import socket

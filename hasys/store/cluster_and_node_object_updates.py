@@ -1,7 +1,5 @@
 """Bootstrap the Cluster and Node objects, and keep them consistent with the membership, level and timings."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from dataclasses import replace

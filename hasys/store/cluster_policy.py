@@ -1,7 +1,5 @@
 """Read and write the record of the cluster's policy in the replicated state (:mod:`hasys.lease.policy_change`)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import replace
 

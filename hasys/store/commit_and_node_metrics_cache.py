@@ -4,8 +4,6 @@ These values never enter the log. They are lost when the leader changes, and the
 seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Collection

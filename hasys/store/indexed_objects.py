@@ -1,7 +1,5 @@
 """The stored objects, with the indexes that reads and invariant checks need. No validation happens here."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator
 

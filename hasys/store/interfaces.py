@@ -3,8 +3,6 @@
 They expose nothing of Raft except the leadership proof that a grant needs (see docs/development/architecture).
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence, Set

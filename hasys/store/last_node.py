@@ -1,7 +1,5 @@
 """Decide whether the cluster may be in the last-node mode (:mod:`hasys.lease.last_node`), and describe that mode."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from hasys.api.schema.errors import Fault

@@ -4,8 +4,6 @@ Nobody has confirmed that the others are off. The new generation therefore await
 and runs only the groups that already run here. See docs/development/decisions/0106-serving-side.md.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from hasys.config import NodeConfig

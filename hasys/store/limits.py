@@ -1,7 +1,5 @@
 """Size limits of the store. They are listed in docs/development/architecture."""
 
-from __future__ import annotations
-
 MAX_OBJECT_BYTES = 256 * 1024
 """Maximum size of one object."""
 MAX_EVENT_BYTES = 8 * 1024

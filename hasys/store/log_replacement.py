@@ -5,8 +5,6 @@ records of the replicas are still valid after a restore. Both changes use the tr
 :mod:`hasys.store.sites.generations`, so the next start of the store completes a change that was interrupted.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -48,7 +46,7 @@ def read_local_log(config: NodeConfig) -> LocalLog:
             machine, journal, members = generations.replay_log(directory, config)
         finally:
             directory.close()
-    except (HasysError, CorruptData, OSError, ValueError):  # A damaged log is one of the reasons for a restore.
+    except HasysError, CorruptData, OSError, ValueError:  # A damaged log is one of the reasons for a restore.
         return LocalLog()
     groups = tuple(obj.group.metadata.name for obj in machine.list("Group"))
     return LocalLog(journal.term, members.current.members, groups)

@@ -4,8 +4,6 @@ A witness runs only this process. If any component ends, the process exits, beca
 while doing nothing. The supervisor then restarts it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

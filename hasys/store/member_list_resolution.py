@@ -5,8 +5,6 @@ another site. Until the first membership change, these are the members in node.y
 no store. They exist as Node objects, for which node.yaml only provides the initial values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hasys.config import Member, NodeConfig

@@ -5,8 +5,6 @@ groups. Nodes keep their groups until their leases expire. The new leader finds 
 them again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import closing

@@ -4,8 +4,6 @@ In a large cluster, the cost of a change then depends only on the few nodes that
 history: each read returns the difference from the current state, and the client lists again after a lost connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ and until it does, the survivor has no leader, unless it was the only voter. See
 docs/development/decisions/0050-replacing-a-lost-peer.md.
 """
 
-from __future__ import annotations
-
 import secrets
 import socket
 from collections.abc import Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Convert the record of a cluster's policy between its protobuf form and :mod:`hasys.lease.policy_change`."""
 
-from __future__ import annotations
-
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.config.policy_mode import Mode

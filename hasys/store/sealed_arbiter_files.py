@@ -3,8 +3,6 @@
 Any user with a role may read the Cluster object, so the files are encrypted with a key that only voters can derive.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

@@ -5,8 +5,6 @@ started its store since. It is therefore enough to know the servers that it has 
 which it served. The times in the record are shown to the operator, and can reveal that the confirmation was wrong.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -77,7 +75,7 @@ def read(data_dir: Path) -> ServiceRecord | None:
     """Return the record, or None if it is missing or unusable."""
     try:
         return records.read(data_dir / FILE_NAME, _parse)
-    except (records.Damaged, OSError):
+    except records.Damaged, OSError:
         return None
 
 

@@ -1,7 +1,5 @@
 """The network input of a store that shares its ports with the stores of other clusters."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ that have been revoked. It would not list the later events either. Clusters with
 shorten the log.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Start the process that hands over replica records for an agent that cannot run (docs/development/decisions/0074)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -5,8 +5,6 @@ is one transaction, so either all of its mutations are applied or none. Stored o
 never mutated; each change replaces the old message with a new one.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice

@@ -4,8 +4,6 @@ The survivor becomes the only voter, and the groups that it runs are not interru
 they are, so the others rejoin when they return. See docs/development/decisions/0077-survivor.md.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ Every invariant that two valid but concurrent requests could break is checked he
 every member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from hasys.api.schema.cycle_detection import find_cycle

@@ -4,8 +4,6 @@ A watcher costs only a position in the history, so a slow watcher cannot increas
 behind the oldest retained change, or requests an older version, must list again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence

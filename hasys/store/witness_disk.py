@@ -1,7 +1,5 @@
 """Reserve disk space on a witness, and report a shortage or a damaged file, as the guard and the agent do on a node."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

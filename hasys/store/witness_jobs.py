@@ -1,7 +1,5 @@
 """Start the job steps that are addressed to a witness. On every other member, the agent runs them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

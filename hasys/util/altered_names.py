@@ -1,7 +1,5 @@
 """restic 0.14 stores link targets and the names of extended attributes as JSON strings, which hold only UTF-8."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

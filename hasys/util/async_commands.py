@@ -4,8 +4,6 @@ anyio's own functions wait for a killed process, so one that hangs on a disk wou
 :func:`run_abandonable` does the same for a function that may hang.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import TypeVar, TypeVarTuple, Unpack
 

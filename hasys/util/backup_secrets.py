@@ -4,8 +4,6 @@ A set is a private directory that appears atomically and never changes. A group 
 credentials take effect together with the spec, and no passphrase is ever overwritten. Every function blocks.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import time

@@ -4,8 +4,6 @@ Both reach a coroutine as the same exception. Task groups silently absorb a canc
 treats it as the normal end of that task, and anyio as the end of all tasks in the group.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import NoReturn, TypeVar

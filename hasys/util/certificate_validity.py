@@ -3,8 +3,6 @@
 The module parses the file itself, because a running process has no other use for a certificate library.
 """
 
-from __future__ import annotations
-
 import binascii
 import datetime
 import ipaddress
@@ -70,7 +68,7 @@ def read_names(certificate: Path) -> set[str]:
                         str(ipaddress.ip_address(name)).encode() if kind == _IP_ADDRESS else name
                         for kind, name in _children(_children(fields[-1][1])[0][1])
                     )
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         raise ConfigRefused(
             msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
         ) from None
@@ -123,7 +121,7 @@ def _read(certificate: Path, parse: Callable[[bytes], _Field]) -> _Field:
         return parse(read_regular(certificate))
     except OSError as e:
         raise ConfigRefused(f"{certificate}: {e.strerror}") from None
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise ConfigRefused(
             msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
         ) from None

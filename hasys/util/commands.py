@@ -4,8 +4,6 @@
 for a process that hangs on a disk. On Windows, only ``capture=False`` works, because pipes cannot be polled there.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

@@ -1,7 +1,5 @@
 """The three files of a TLS identity, and changes to them that survive a power failure."""
 
-from __future__ import annotations
-
 import math
 import stat
 import time

@@ -4,8 +4,6 @@ A missing field gets its default and an unknown field is ignored, so the two end
 of fields are part of the format. So is the name of a class, unless the class sets ``WIRE_NAME``.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import MISSING, Field, fields, is_dataclass
@@ -36,7 +34,7 @@ def decode(hint: Any, line: bytes | bytearray | memoryview) -> Any:
     """Parse a line as a value of this type. Raises only :class:`DecodeError`, whatever the input is."""
     try:
         raw = json.loads(bytes(line))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise DecodeError("not a valid JSON line") from None
     return _decode_value(hint, raw, "")
 

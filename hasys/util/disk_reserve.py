@@ -6,8 +6,6 @@ that has filled the disk can. Processes use a reserve without a lock, because on
 At worst, one of two simultaneous writes fails as it would without a reserve.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

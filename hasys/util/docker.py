@@ -1,7 +1,5 @@
 """Call this machine's Docker daemon. The functions block, and raise ``CommandError``."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

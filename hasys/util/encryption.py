@@ -1,7 +1,5 @@
 """Authenticated encryption with AES-GCM. The encrypted form is a random nonce, the ciphertext and the tag."""
 
-from __future__ import annotations
-
 import os
 
 from hasys.util import late_libraries

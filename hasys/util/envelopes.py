@@ -4,8 +4,6 @@ The arguments and replies of steps enter the history. The receiver deletes its k
 what stays there, not even with all keys of the cluster.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

@@ -9,8 +9,6 @@ Only these tables name the code of a feature:
 - :mod:`hasys.workflows.feature_table` has the parts of other workflows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from importlib import import_module
 from typing import Generic, TypeVar, cast

@@ -1,7 +1,5 @@
 """File utilities for reading configuration files, replacing files atomically and keeping files private."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
@@ -259,7 +257,7 @@ def _temporary_path(path: Path) -> Iterator[Path]:
     temporary.unlink(missing_ok=True)  # also removes a planted symbolic link
     try:
         yield temporary
-    except (_ConcurrentWrite, FileExistsError):
+    except _ConcurrentWrite, FileExistsError:
         raise  # The name belongs to the other writer.
     except BaseException:
         with suppress(OSError):  # free the space, as the disk may be full

@@ -4,8 +4,6 @@ Without a majority the agent cannot report to the store, and the guard knows onl
 then reads from these files whether a permitted group serves, and since when. They outlive a restart of the agent.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import time
@@ -67,5 +65,5 @@ def _read_record(file: Path) -> StateRecord | None:
     try:
         state, since = file.read_text().split()
         return StateRecord(GroupState(state), float(since))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

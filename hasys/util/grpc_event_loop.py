@@ -1,7 +1,5 @@
 """Run a coroutine in a process that uses gRPC in several event loops, one after another."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress

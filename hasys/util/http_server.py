@@ -4,8 +4,6 @@ A slow or idle connection is closed in favor of a newer one, so no client can lo
 open.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl
@@ -116,7 +114,7 @@ class HttpServer:
                 writer.write(await self._handle_request(reader))
                 await writer.drain()
             writer.close()
-        except (TimeoutError, ConnectionError, ssl.SSLError):
+        except TimeoutError, ConnectionError, ssl.SSLError:
             pass
         finally:
             self._connections.pop(writer, None)
@@ -126,7 +124,7 @@ class HttpServer:
     async def _handle_request(self, reader: asyncio.StreamReader) -> bytes:
         try:
             head = await reader.readuntil(b"\r\n\r\n")
-        except (asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+        except asyncio.IncompleteReadError, asyncio.LimitOverrunError:
             return _encode_response(HttpResponse(400, b"this is no HTTP request\n"))
         method, _, rest = head.split(b"\r\n", 1)[0].partition(b" ")
         target = rest.partition(b" ")[0]

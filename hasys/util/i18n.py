@@ -6,8 +6,6 @@ notifications all use :meth:`Catalog.translate`, which looks a message up by its
 and is looked up by its exact text.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import cache, cached_property

@@ -4,8 +4,6 @@ This is a compatibility path. It serves events and statuses that an older versio
 no room for codes: the guard's keep-alive datagrams, and the output of child processes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from functools import cached_property, lru_cache

@@ -4,8 +4,6 @@ Callers name Debian's packages. A message about this machine uses :func:`install
 contains a :func:`placeholder`, which :func:`resolve_placeholders` replaces once that node has run :data:`PROBE_SCRIPT`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -6,8 +6,6 @@ the agent imports them, and hasys uses only their public interfaces. An import c
 replacing the files of the library or of Python.
 """
 
-from __future__ import annotations
-
 import importlib
 from typing import Any, Literal
 

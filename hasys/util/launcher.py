@@ -4,8 +4,6 @@
 meanwhile, so a mount that hangs stops the event loop even from another thread.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

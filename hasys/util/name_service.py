@@ -5,8 +5,6 @@ a local file that nsswitch.conf names first is therefore read from that file, an
 else. While the user database is silent, its previous answers remain in use.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import grp

@@ -3,8 +3,6 @@
 An administrator's step writes an offer, and the store serves it. Every function blocks.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

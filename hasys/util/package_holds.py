@@ -4,8 +4,6 @@ The dpkg hook (:mod:`hasys.cli.package_hook`) creates one file for dpkg and one 
 is named after its process and counts only while that process lives, so a hold ends even if dpkg is killed.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

@@ -5,8 +5,6 @@ process with the role takes the lock itself, regardless of what started it, so a
 or guards at the same time.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path
@@ -119,7 +117,7 @@ class RoleLock:
         try:
             raw = json.loads(self.path.read_bytes())
             record = LockRecord(ProcessIdentity(int(raw["pid"]), int(raw["startTime"])), int(raw.get("starts", 0)))
-        except (OSError, ValueError, KeyError, TypeError, OverflowError, RecursionError):
+        except OSError, ValueError, KeyError, TypeError, OverflowError, RecursionError:
             return None
         return record if record.process.pid > 0 else None
 

@@ -4,8 +4,6 @@ A package upgrade replaces files under a running process. An ordinary late impor
 ones that are already loaded, or fail because a module has moved.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable

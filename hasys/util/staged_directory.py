@@ -1,7 +1,5 @@
 """Create a directory of settings atomically, for a process that may run as another user."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ a marker before the start. A fence renames it, which requests the stop, and the 
 has succeeded. The guard releases no group that has a marker under either name.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 

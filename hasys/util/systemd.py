@@ -3,8 +3,6 @@
 The names and contents of drop-ins are stored formats, because later versions must recognize and remove them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Mutual TLS between nodes, in which each side presents a certificate issued by the cluster's CA."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable, Mapping
 from pathlib import Path

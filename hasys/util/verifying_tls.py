@@ -1,7 +1,5 @@
 """TLS to servers outside the cluster, which accepts the same certificates after an upgrade of Python."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

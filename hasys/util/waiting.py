@@ -3,8 +3,6 @@
 A check is never interrupted. One that can hang needs a timeout of its own, or a cancel scope around the wait.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Self

@@ -5,8 +5,6 @@ child is a new interpreter, because gRPC's threads do not survive a fork. It sta
 See docs/development/decisions/0110-child-processes.md.
 """
 
-from __future__ import annotations
-
 import logging
 import mmap
 import os

@@ -4,8 +4,6 @@ Before each access to a file or a name service, it notes the subject in memory t
 parent can therefore name the cause of a hang, and the code that runs here needs no changes for that.
 """
 
-from __future__ import annotations
-
 import fcntl
 import grp
 import itertools

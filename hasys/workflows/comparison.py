@@ -1,7 +1,5 @@
 """Bring the comparison of nodes up to date for a command that acts on it. Otherwise it lags behind an upgrade."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

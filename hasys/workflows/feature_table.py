@@ -1,7 +1,5 @@
 """What the features add to the workflows of the base. See :mod:`hasys.util.features`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 

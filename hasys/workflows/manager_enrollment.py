@@ -1,7 +1,5 @@
 """Build the objects through which a cluster accepts a web manager."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from hasys.api.schema.kinds import wrap

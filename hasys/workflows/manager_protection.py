@@ -1,7 +1,5 @@
 """Prepare the nodes of the web manager's group. :mod:`hasys.features.protect` creates the group itself."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from ipaddress import ip_address, ip_interface

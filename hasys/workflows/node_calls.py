@@ -3,8 +3,6 @@
 Each call is an operation of type Run, so it appears in the history. All except drills need the administrator's role.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Select the servers of a new group, and check that they are ready."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Submit an operation and wait for its result."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

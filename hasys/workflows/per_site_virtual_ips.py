@@ -1,7 +1,5 @@
 """Client addresses for a new group that has servers at other sites, in other networks."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Progress callbacks and time limits for workflows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """Follow the resync or the verification of a group's directory replicas while a command waits for it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Plan and run the rebuild of a group's replicas on one node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

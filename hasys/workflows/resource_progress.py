@@ -1,7 +1,5 @@
 """Keep waiting for as long as a long start, stop or resync makes progress."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from contextlib import asynccontextmanager, suppress

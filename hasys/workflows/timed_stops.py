@@ -1,7 +1,5 @@
 """Keep a group stopped only for as long as the command that has stopped it is alive."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ A command must be tracked before the first step after which the service would no
 cluster level, and for users other than administrators, commands run without a record.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import shlex

@@ -3,8 +3,6 @@
 The conditions are evaluated whenever a watch reports a change. Nothing is polled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -8,8 +8,6 @@ register state twice.
 Registers are independent of each other, so each one is checked separately.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Each node and the client have their own view of the other nodes' addresses, which may point to proxies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import signal
@@ -121,7 +119,7 @@ class StoreCluster:
                     nodes = await client.list("Node", timeout=1.0)
                     if len(nodes.objects) == len(NAMES):
                         return
-                except (Unavailable, TimedOut):
+                except Unavailable, TimedOut:
                     if time.monotonic() > deadline:
                         raise
                 await asyncio.sleep(0.05)

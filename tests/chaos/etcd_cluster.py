@@ -1,7 +1,5 @@
 """A cluster of three stores that keep their state in a three-server etcd, with one etcd server per store."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Iterable

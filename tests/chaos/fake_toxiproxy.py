@@ -7,8 +7,6 @@ server if ``TOXIPROXY_ADDRESS`` (``HOST:PORT``) is set.
 Usage: ``python -m tests.chaos.fake_toxiproxy [HOST:PORT]``. The address is printed once the server is listening.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys
@@ -241,7 +239,7 @@ async def _serve_connection(api: ToxiproxyApi, reader: asyncio.StreamReader, wri
             + data
         )
         await writer.drain()
-    except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError, ValueError):
+    except OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError, ValueError:
         pass  # The client is gone or did not send HTTP, so no reply is possible.
     finally:
         writer.close()

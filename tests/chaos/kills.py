@@ -7,8 +7,6 @@ This tests process crashes only. The page cache survives them, so a missing fsyn
 ``python -m tests.chaos.powercuts`` for that.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

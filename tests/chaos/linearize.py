@@ -4,8 +4,6 @@ Usage: ``python -m tests.chaos.linearize --minutes 10 --seed 1``. Each 30-second
 own verdict. The seed determines the faults and their timing, but not how processes and networks interleave.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

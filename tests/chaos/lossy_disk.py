@@ -4,8 +4,6 @@ Synced data survives. Of the unsynced data, a random subset of the pages and a r
 survive. The model needs no mount and no process; ``tests.chaos.lossy_fs`` exposes it at a real mount point.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

@@ -12,8 +12,6 @@ synced with fsync or fdatasync of the file, or fsync of the directory.
 The disks are unmounted at the end of the input.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

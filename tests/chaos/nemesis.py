@@ -1,7 +1,5 @@
 """Seeded injection of process and network faults into a cluster whose connections all go through proxies."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

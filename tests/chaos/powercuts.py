@@ -9,8 +9,6 @@ disks. The test does not cover disks or file systems that violate their guarante
 ``--lie`` turns sync into a no-op, to demonstrate that the check detects the loss.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

@@ -5,8 +5,6 @@ attempt is either a single RPC without retries or one call of the client library
 *unknown*.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Check that the linearizability checker accepts exactly the histories that have a valid linearization."""
 
-from __future__ import annotations
-
 import random
 import time
 

@@ -2,8 +2,6 @@
 disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random
@@ -149,7 +147,7 @@ def is_voting(directory: Path) -> bool | None:
     """Return whether the journal on disk records its member as a voter, or ``None`` if no such record can be read."""
     try:
         payloads = file_format.decode_journal((directory / "journal").read_bytes())
-    except (OSError, file_format.CorruptData):
+    except OSError, file_format.CorruptData:
         return None
     records = [record for payload in payloads for record in pb.Batch.FromString(payload).records]
     voting_states = [record.standing.voting for record in records if record.WhichOneof("record") == "standing"]

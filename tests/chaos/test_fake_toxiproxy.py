@@ -3,8 +3,6 @@
 The tests run against the fake, or against the real server if ``TOXIPROXY_ADDRESS`` is set.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

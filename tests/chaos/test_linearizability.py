@@ -1,7 +1,5 @@
 """Check that the real store is linearizable under process and network faults, and that a violation is detected."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Iterator
@@ -56,7 +54,7 @@ async def read_from_partitioned_node(cluster: StoreCluster, nemesis: Nemesis, no
             current = (await client.get("Group", "r", timeout=READY_SECONDS)).group.metadata.labels[LABEL]
         try:
             default_read, _ = await register.read("r")
-        except (Unavailable, Unknown, TimedOut):
+        except Unavailable, Unknown, TimedOut:
             default_read = "refused"
         stale_read, _ = await register.read("r", stale=True)
     finally:

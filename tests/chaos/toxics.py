@@ -1,7 +1,5 @@
 """A proxied TCP connection and the toxics that act on it. The semantics follow the Toxiproxy README."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

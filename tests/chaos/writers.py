@@ -1,7 +1,5 @@
 """Clients that write continuously and track their acknowledged writes, and the check that none of those is lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The rules that decide whether a change of the public surface breaks an existing caller."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 Additions pass the tests without being recorded. Record them before a release, so that they are protected from then on.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The public surface of hasys, as a flat mapping from each public name to its properties."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect

@@ -1,7 +1,5 @@
 """Pin the drop-ins that block a unit. They outlive an upgrade, and any version must recognize and remove them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

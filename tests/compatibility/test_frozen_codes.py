@@ -1,7 +1,5 @@
 """Check that the translation codes from which 0.4.0 and the fallbacks in hasys/model/compat.py decide still exist."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

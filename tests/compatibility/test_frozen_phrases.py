@@ -4,8 +4,6 @@ Each has three tests: the field decides whatever the text is, the text of an old
 this version passes the older reader's expression. Those expressions are copied from commit 72836f7e. Never change them.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

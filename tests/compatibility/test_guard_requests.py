@@ -4,8 +4,6 @@ During an upgrade, an agent talks to a guard of another version. Never regenerat
 add a line for a new request or field.
 """
 
-from __future__ import annotations
-
 from typing import get_args
 
 from hasys.guard import json_fields, protocol

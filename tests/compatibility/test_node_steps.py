@@ -1,7 +1,5 @@
 """Check the bytes of each step's command and reply against the code of release 0.3.0, in both directions."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Check that commands, flags, protos, Python signatures, event reasons and metrics only grow and never change."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

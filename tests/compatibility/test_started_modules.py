@@ -4,8 +4,6 @@ After a package upgrade, the old processes are still running and start these mod
 scripts of the old version do the same.
 """
 
-from __future__ import annotations
-
 import importlib
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 The expected values are those of commit 72836f7e. Never change one: add a new token instead.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast

@@ -5,8 +5,6 @@ therefore lose data silently. The golden files in ``tests/data/directories`` set
 a line for a new message or field.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

@@ -1,7 +1,5 @@
 """Check that the workflows which the manual of 0.3 listed can still be imported by those names."""
 
-from __future__ import annotations
-
 import importlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Commands that the conformance tests submit to an engine, and queries of its state."""
 
-from __future__ import annotations
-
 from hasys.store.interfaces import ApplyResult, ConsensusEngine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Command, Mutation

@@ -4,8 +4,6 @@
 disposable and its peer must be absent. To reach a known state the checks force a promotion, which hasys never does.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -5,8 +5,6 @@ Run the command only after adding a field, an enum value or a kind to proto/, so
 then on. It refuses to run if anything that is already recorded would be lost.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

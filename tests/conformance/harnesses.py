@@ -1,7 +1,5 @@
 """Test harnesses for the consensus engines. Each engine has one, and all of them share the same small interface."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 other traffic.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

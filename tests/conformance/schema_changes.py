@@ -1,7 +1,5 @@
 """Find incompatible changes between two versions of the stored schema."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from google.protobuf.descriptor_pb2 import (

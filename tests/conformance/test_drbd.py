@@ -1,7 +1,5 @@
 """Check that the fake DRBD behaves like the real one. ``make vm-test`` runs the same checks against DRBD in a VM."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The conformance suite, which runs against every engine in ``tests.conformance.harnesses.HARNESSES``."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from importlib import import_module

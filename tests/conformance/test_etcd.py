@@ -1,7 +1,5 @@
 """Tests for the etcd engine against real servers that are full, stopped, compacted or rolled back."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

@@ -1,7 +1,5 @@
 """Check that the fake IPVS behaves like a real kernel. ``make vm-test`` runs the same checks in a VM."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import anyio

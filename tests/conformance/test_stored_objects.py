@@ -4,8 +4,6 @@ No field number may be reused, no type changed and no enum value removed. The go
 tests/conformance/golden_store.py explains how to extend them.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

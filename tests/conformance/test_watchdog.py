@@ -1,7 +1,5 @@
 """Check that the fake watchdog behaves like a real one. ``make vm-test`` runs the same checks against softdog."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -4,8 +4,6 @@
 the machine, so run the command only in a VM that was created for it (``make vm-test``).
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from pathlib import Path

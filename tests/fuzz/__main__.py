@@ -7,8 +7,6 @@ Inputs that reach new code are stored in out/fuzz/TARGET and reused by the next 
 out/fuzz/TARGET-crash-... Minimize it and add it to tests/fuzz/regressions/TARGET together with the fix.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import secrets

@@ -1,7 +1,5 @@
 """Run one target under Atheris in its own process: ``python -m tests.fuzz.atheris_runner TARGET CORPUS OPTION...``."""
 
-from __future__ import annotations
-
 import importlib
 import logging
 import sys

@@ -1,7 +1,5 @@
 """A fuzz target for the RPCs that read or change objects, called by an administrator, a node and an editor."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import replace

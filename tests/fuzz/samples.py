@@ -1,7 +1,5 @@
 """Valid inputs for the decoders, which the fuzzer uses as seeds."""
 
-from __future__ import annotations
-
 import json
 
 from hasys.lease.wire import Grant, GuardHealth, KeepAlive, LeaderHint, LeaseMessage, encode

@@ -4,8 +4,6 @@ The directory is removed when the :func:`directory` context exits, however its u
 its path through the environment, because the fuzzer terminates its own process without cleaning up.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

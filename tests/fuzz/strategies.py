@@ -1,7 +1,5 @@
 """Hypothesis strategies for random bytes, and for valid inputs with a few ranges replaced, repeated or removed."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 

@@ -5,8 +5,6 @@ finding. Where a checksum or a MAC would reject most inputs, the first byte sele
 so that the code behind the check is exercised too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import ipaddress

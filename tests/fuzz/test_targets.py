@@ -1,7 +1,5 @@
 """Check that every decoder rejects mutated inputs, random bytes and earlier findings only in its documented way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

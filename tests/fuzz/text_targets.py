@@ -1,7 +1,5 @@
 """Fuzz targets for the text that users and applications write on a node. These parsers accept every input."""
 
-from __future__ import annotations
-
 import os
 from contextlib import chdir, suppress
 from pathlib import Path

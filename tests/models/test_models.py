@@ -5,8 +5,6 @@ A model declares each broken variant in a comment line such as ``BREAK=2: the le
 that rule.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Check that every command that a message advises can be pasted, in English and in Korean."""
 
-from __future__ import annotations
-
 import ast
 import io
 import re

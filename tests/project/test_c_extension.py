@@ -1,7 +1,5 @@
 """Check that the C extension is current, and runs on Python 3.11 whichever Python compiled it (``abi3``)."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from types import SimpleNamespace

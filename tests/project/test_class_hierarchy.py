@@ -1,7 +1,5 @@
 """Check that the source has no deep class hierarchies."""
 
-from __future__ import annotations
-
 import ast
 
 from tests import ROOT

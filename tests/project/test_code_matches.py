@@ -4,8 +4,6 @@ To the type checker, a message is a plain string. Its code and arguments are the
 expressions that this check looks for.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Check that core.toml names existing modules, overlooks no new one, and has the real imports of each process."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

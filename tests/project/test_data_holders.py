@@ -1,7 +1,5 @@
 """Check that only the owners of a record read it, so that all other code gets one answer to who has the data."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -4,8 +4,6 @@ The generated code rejects older libraries at import time. ``make lowest`` tests
 versions.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 

@@ -1,7 +1,5 @@
 """Check that the tests, files, headings, commands and settings that the documentation mentions exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Check that the event catalog contains exactly the reasons that the code can record."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Collection, Iterator
 from pathlib import Path

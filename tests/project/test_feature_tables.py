@@ -1,7 +1,5 @@
 """Check the names by which the base reaches the features. Neither the import contracts nor mypy can see them."""
 
-from __future__ import annotations
-
 import re
 from importlib import import_module
 from pkgutil import resolve_name

@@ -1,7 +1,5 @@
 """Check that docs/development/features.md is complete and claims no more than its examples and tests demonstrate."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Keep commands of one package manager out of the product's messages."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Check that the Korean pages of the manual agree with their English sources and with the message catalog."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

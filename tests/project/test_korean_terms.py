@@ -1,7 +1,5 @@
 """Check that Korean text uses the terms of the glossary and none of their retired variants."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -3,8 +3,6 @@
 tests/integration/node/test_process_imports.py covers the kinds that the agent loads from its snapshot of the source.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

@@ -1,7 +1,5 @@
 """Check the rules for the layout of the tests."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 ``re`` keeps the interpreter lock until a call returns, so a slow pattern stops the agent even in a thread.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import re

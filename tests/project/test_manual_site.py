@@ -1,7 +1,5 @@
 """Tests for the build of the manual's site. They use its real configuration with a few small pages."""
 
-from __future__ import annotations
-
 import gzip
 import html
 import re

@@ -1,7 +1,5 @@
 """Check that the failover matrix is complete and claims no more than its tests demonstrate."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that every message has a valid code and template, and a Korean translation that follows the rules."""
 
-from __future__ import annotations
-
 import ast
 import io
 import re

@@ -1,7 +1,5 @@
 """Check that the code of the agent, the guard and the store calls no name service except through a child process."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

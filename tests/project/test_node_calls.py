@@ -1,7 +1,5 @@
 """Check that hasys/workflows/node_calls.py stays the only way to call a node."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

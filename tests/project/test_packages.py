@@ -1,7 +1,5 @@
 """Check that the contents of the distribution packages are derived from the product and that their scripts work."""
 
-from __future__ import annotations
-
 import platform
 import re
 import subprocess

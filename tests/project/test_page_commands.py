@@ -1,7 +1,5 @@
 """Check the command lines in the source of the web manager's page against the command-line interface."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

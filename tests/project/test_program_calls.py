@@ -1,7 +1,5 @@
 """Check the rules for calls of other programs that ruff's banned-api cannot express."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that the generated reference pages match the tables in the code."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

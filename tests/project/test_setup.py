@@ -1,7 +1,5 @@
 """Tests for the scripts of ``make setup``, which find a Python interpreter and install Debian packages."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

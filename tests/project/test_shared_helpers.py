@@ -1,7 +1,5 @@
 """Check that the product waits with ``hasys.util.waiting`` and replaces files with ``hasys.util.files``."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Check that CI and ``make test-all`` together run every test, and that CI covers every feature."""
 
-from __future__ import annotations
-
 import fnmatch
 import itertools
 import os

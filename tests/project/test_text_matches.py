@@ -4,8 +4,6 @@ The search finds comparisons, string methods and regular expressions that involv
 a module-level constant. It cannot see a text that reaches the comparison through a variable.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator, Mapping

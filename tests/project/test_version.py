@@ -1,7 +1,5 @@
 """Check the version that a build gets from each kind of source tree, and its order for each package manager."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

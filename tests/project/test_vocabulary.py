@@ -1,7 +1,5 @@
 """The source defines no new names with the words that docs/concepts/glossary.md has replaced."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

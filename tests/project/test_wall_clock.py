@@ -4,8 +4,6 @@ The wall clock provides timestamps for users. It drives a decision only where a 
 day.
 """
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

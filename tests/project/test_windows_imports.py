@@ -5,8 +5,6 @@ command that acts on the local node belongs in ``LINUX_COMMANDS``. ``make wine``
 build of Python.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 Commit it only if you understand the diff.
 """
 
-from __future__ import annotations
-
 import pytest
 
 

@@ -30,8 +30,6 @@ Each line holds one command:
 - Queries: ``what-if lose|unplug NODE``, ``what-if OPERATION ...`` (same arguments as ``do``), ``show``
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path

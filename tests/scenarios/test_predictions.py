@@ -1,7 +1,5 @@
 """Test that the leader's what-if predictions match what then happens."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

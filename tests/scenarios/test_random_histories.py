@@ -3,8 +3,6 @@
 A failing seed replays exactly: ``pytest -k 'seed17'``.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -6,8 +6,6 @@ immediately, and a resource starts within 50 ms unless a scenario has broken it.
 must hold after every 10 ms step.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
 

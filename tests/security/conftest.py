@@ -1,7 +1,5 @@
 """Loopback clusters for the security tests: API servers that share one state, and consensus engines over real TLS."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for members with a wrong clock, such as one that boots in 1970, when no certificate is valid yet."""
 
-from __future__ import annotations
-
 import datetime
 import ssl
 import time

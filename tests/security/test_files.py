@@ -1,7 +1,5 @@
 """Tests for the permissions of files that hold secrets, and for directories that another user could have prepared."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

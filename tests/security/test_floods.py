@@ -1,7 +1,5 @@
 """Check that floods use bounded memory and do not lock out legitimate clients."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

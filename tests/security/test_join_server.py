@@ -2,8 +2,6 @@
 middle.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

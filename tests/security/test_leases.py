@@ -1,7 +1,5 @@
 """Tests for replayed and reordered lease datagrams. The individual rules are tested in tests/unit/lease."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import secrets

@@ -1,7 +1,5 @@
 """Check that untrusted text in logs and messages stays on one line and has no control characters or secrets."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Check that new connections use a renewed certificate, without restarting a process or closing a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tests for the calls that a certificate with a lower role may not make, on the leader or through a follower."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

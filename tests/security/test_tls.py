@@ -1,7 +1,5 @@
 """Tests for the connections that both TCP ports reject: old TLS versions, missing certificates and idle clients."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Start a simulated Raft cluster and find its leader, for the scenario tests."""
 
-from __future__ import annotations
-
 from hasys.model.timing import Timing
 from hasys.store.raft.core import RaftCore
 from tests.sim.raft_world import TIMING, World

@@ -1,7 +1,5 @@
 """An in-memory disk that may lose unsynced data when the power is cut."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

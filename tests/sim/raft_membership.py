@@ -1,7 +1,5 @@
 """A simulated Raft cluster whose membership changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.config import Member

@@ -1,7 +1,5 @@
 """A simulated Raft cluster with two sites."""
 
-from __future__ import annotations
-
 from hasys.config import Member
 from tests.sim.raft_membership import MembershipWorld, commit_write, core_of, start_cluster
 

@@ -3,8 +3,6 @@
 The world checks the safety invariants after every step, and :meth:`World.settle` checks the final state.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import random

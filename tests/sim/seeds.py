@@ -1,7 +1,5 @@
 """Helpers for seeded simulations: choose how many seeds a test runs, and find a seed that detects a mutation."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Test A25: the remote replica moves from one consistent state to the next, whatever happens at either site."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs import proves

@@ -2,8 +2,6 @@
 changes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields, replace
 
 import pytest

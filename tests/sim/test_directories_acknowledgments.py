@@ -1,7 +1,5 @@
 """Test that a change is acknowledged only when the replicas have applied it, and have stored the in-sync set."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

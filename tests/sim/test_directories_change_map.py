@@ -1,7 +1,5 @@
 """Test that a resync examines only what has changed, and everything that its primary cannot vouch for."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from unittest.mock import Mock, patch

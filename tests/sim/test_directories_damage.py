@@ -1,7 +1,5 @@
 """Test the histories in which a worker finds its write-intent log or a spool damaged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Test what a replica holds while the primary resends a write that has failed partway."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.directories.protocol.changes import Change, Written

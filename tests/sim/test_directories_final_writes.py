@@ -1,7 +1,5 @@
 """Test what becomes of the writes with which a frozen group saves its state (docs/development/decisions/0107)."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.in_sync_set import ReplicaMetadata, merge_offline_changes, resolve_divergence

@@ -1,7 +1,5 @@
 """Test that a stop ends soon after a network outage, whichever of its messages the outage has destroyed."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

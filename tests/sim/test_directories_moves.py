@@ -1,7 +1,5 @@
 """Move an outdated object at each step of a resync, and check that the resync still finds it."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.directories.protocol.connected_replica_state import PeerState

@@ -1,7 +1,5 @@
 """Test that scattered writes need few syncs of the write-intent log, and that a resync still finds all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Test that a receiver stays correct while it reads and truncates in the background, and releases objects late."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from functools import cache, partial

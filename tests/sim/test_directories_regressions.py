@@ -3,8 +3,6 @@
 The number in a test's name is the number under which the design flaw was recorded.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Interrupt full resyncs, and check that they repeat little, preserve none of their own files and end identical."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

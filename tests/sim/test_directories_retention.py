@@ -1,7 +1,5 @@
 """Test that a resync keeps every version of a file unless the write-intent log explains why it differs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from stat import S_IFREG

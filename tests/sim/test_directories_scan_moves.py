@@ -3,8 +3,6 @@
 By default, each move is tried at a few of the steps. ``HASYS_TIMES=100`` tries it at every step.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count, takewhile

@@ -1,7 +1,5 @@
 """Test that no write waits for the replica of a node that shuts down."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -2,8 +2,6 @@
 power.
 """
 
-from __future__ import annotations
-
 import random
 from stat import S_IFDIR, S_IFREG
 

@@ -2,8 +2,6 @@
 long.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.directories.protocol.connected_replica_state import StallMeter

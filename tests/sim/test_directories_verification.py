@@ -1,7 +1,5 @@
 """Simulate verifications that are slow, pause and resume, while files change."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

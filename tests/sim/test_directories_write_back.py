@@ -1,7 +1,5 @@
 """Simulate write-back mode, in which a change is guaranteed only once a later fsync has returned."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

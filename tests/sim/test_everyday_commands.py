@@ -1,7 +1,5 @@
 """Test the everyday commands against the real controllers: maintenance, start, doctor, data and status."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

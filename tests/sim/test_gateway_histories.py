@@ -3,8 +3,6 @@
 Every step of every history checks that one node at most serves a group and that no acknowledged write is lost.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lease.sole_owner_records import RecordFile

@@ -1,7 +1,5 @@
 """Show that every rule of the ``gateway`` policy is needed: without it, a history fails that otherwise passes."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from dataclasses import replace

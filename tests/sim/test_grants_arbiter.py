@@ -1,7 +1,5 @@
 """Test two voters with an arbiter disk: S1a in random histories, the documented scenarios, and mutations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Test an arbiter on a share or in a bucket: late writes, cached reads, reboots of the server, and mutations."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

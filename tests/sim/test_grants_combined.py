@@ -1,7 +1,5 @@
 """Test policy changes, yields, freezing and survivors together, in random histories of a pair."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lease.gateway_rights import GatewayRights

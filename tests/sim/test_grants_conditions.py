@@ -1,7 +1,5 @@
 """Test that every condition of a grant is needed: some history passes with it, and fails without it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Test the lease protocol with leader election through etcd: S1a, liveness, and the guarantees of leadership proofs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

@@ -3,8 +3,6 @@
 A bucket must never be open on two nodes, and must soon be open on one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial

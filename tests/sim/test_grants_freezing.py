@@ -3,8 +3,6 @@
 Every step checks that one node at most serves a group, and every thaw that no other node has served it in between.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import permutations
 

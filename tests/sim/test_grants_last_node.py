@@ -1,7 +1,5 @@
 """Test the last-node mode in the simulation of the lease protocol (docs/development/decisions/0076)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Set
 from dataclasses import replace
 

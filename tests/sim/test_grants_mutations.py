@@ -1,7 +1,5 @@
 """Test the checker: breaking any rule of the lease protocol must lead to a reported violation."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

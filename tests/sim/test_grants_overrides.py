@@ -1,7 +1,5 @@
 """Test that S1a holds under a justified quorum override, and that the checker detects an unjustified one."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace

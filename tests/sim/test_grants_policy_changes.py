@@ -3,8 +3,6 @@
 The rule numbers are those of docs/development/decisions/0049.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Test that the checker detects a guard that deviates from the table of rights, even if no harm results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

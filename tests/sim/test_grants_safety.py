@@ -1,7 +1,5 @@
 """Test S1a and the liveness of the lease protocol, with the real ``Grantor`` and ``LeaseHolder`` under all faults."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.timing import PROFILES

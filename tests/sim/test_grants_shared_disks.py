@@ -3,8 +3,6 @@
 The leader trusts the reports of a reachable guard, and waits for an unreachable one until its machine must have reset.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lease.grantor import Grantor

@@ -4,8 +4,6 @@ The peer's store stays off, so the survivor votes alone for the whole history. T
 return of the peer's guard and the promotion of its store, in which the rules of decision 0077 matter.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace

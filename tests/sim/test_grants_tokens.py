@@ -1,7 +1,5 @@
 """Test two voters with ownership tokens: S1a in random histories, the two-node scenarios, and mutations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Test the scenarios of docs/guides/two-servers.md that end alike under the ``safe`` and ``arbiter`` policies."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.grants.state import Assign

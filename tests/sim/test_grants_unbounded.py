@@ -1,7 +1,5 @@
 """A node that may write for an unbounded time keeps its successor waiting until it is known to have stopped."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 import pytest

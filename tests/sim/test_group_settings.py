@@ -1,7 +1,5 @@
 """Test ``hasys config`` for groups, and the warning of ``hasys apply``, against the real store and placement."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

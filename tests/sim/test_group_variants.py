@@ -1,7 +1,5 @@
 """Test the everyday commands on farms, applications and unusual addresses, and before the cluster is upgraded."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

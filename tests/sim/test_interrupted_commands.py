@@ -1,7 +1,5 @@
 """After an interruption at any step of a command, the service runs, or ``hasys status`` names the remedy."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -4,8 +4,6 @@ This violates the assumption about clocks, so both nodes can acknowledge writes.
 keeps the group, and that the other one reports and quarantines its writes (docs/development/architecture/writes.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

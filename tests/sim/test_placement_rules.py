@@ -5,8 +5,6 @@ runs elsewhere. Once all is repaired, placement comes to rest, obeys the rules, 
 A failing seed replays exactly: ``pytest -k 'seed17'``.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import replace

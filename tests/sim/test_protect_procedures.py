@@ -1,7 +1,5 @@
 """The procedures of ``hasys protect`` and ``hasys unprotect`` leave the service on one node, with its data."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress

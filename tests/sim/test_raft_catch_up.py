@@ -1,7 +1,5 @@
 """Test that a member whose log lags finds the leader and catches up, and that it accepts no removed member then."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.config import Member

@@ -1,7 +1,5 @@
 """Test Raft membership changes: their guarantees, and random histories with many of them."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from types import SimpleNamespace

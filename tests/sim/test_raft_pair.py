@@ -1,7 +1,5 @@
 """Test when one of two voters may elect the other after its own log was damaged."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.store.raft import pair_vote

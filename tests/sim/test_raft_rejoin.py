@@ -1,7 +1,5 @@
 """Test that a leader that was partitioned away with megabytes of unreplicated entries always rejoins."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.store.raft.core import RaftCore

@@ -3,8 +3,6 @@
 Times are exact up to a few milliseconds of latency.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise

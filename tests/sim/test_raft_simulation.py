@@ -5,8 +5,6 @@ commands, and no proof of an earlier leader that is more recent than a later lea
 write may be lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that short pauses and a busy disk neither cause an election nor keep one from ending."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.timing import PROFILES, Timing

@@ -1,7 +1,5 @@
 """``hasys recover`` against the real leader, whose forecasts and reasons decide what it does."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

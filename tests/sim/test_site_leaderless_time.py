@@ -1,7 +1,5 @@
 """Test that a member at the recovery site knows how long it has had no leader, even though no event wakes it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import cast
 

@@ -2,8 +2,6 @@
 out.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, must_yield

@@ -1,7 +1,5 @@
 """Test the checker: breaking any rule of the store must lead to a violation within a few random histories."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the whole store in simulated histories: the invariants hold, seeds replay exactly, and failures shrink."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.seeds import seed_range

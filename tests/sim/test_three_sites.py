@@ -1,7 +1,5 @@
 """Test that, with voters at three sites, two of them resume service after a reboot without an answer from the third."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.config import Member

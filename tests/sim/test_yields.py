@@ -3,8 +3,6 @@
 Every step of every history checks that one node at most serves a group. Under ``gateway`` it also checks the data.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lease.gateway_rights import GatewayRights

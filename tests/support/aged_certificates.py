@@ -1,7 +1,5 @@
 """Change the expiry date in a certificate file, so that real processes need no false clock."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

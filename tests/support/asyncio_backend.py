@@ -1,7 +1,5 @@
 """Run tests of code that needs asyncio in virtual time. They must do no real I/O."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

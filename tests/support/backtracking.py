@@ -1,7 +1,5 @@
 """Find a text on which a regular expression needs more than linear time, by counting the steps of a model of ``re``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """A private BIND name server that runs in a network namespace of a test."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path

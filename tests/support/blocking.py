@@ -5,8 +5,6 @@ the loop of an agent, a guard or a store raises ``BlockingError`` in any test th
 Reading small files that exist only in memory is allowed.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 from blockbuster import BlockBusterFunction

@@ -1,7 +1,5 @@
 """Create certificate authorities for tests and issue certificates as files."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from dataclasses import dataclass

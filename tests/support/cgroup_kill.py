@@ -3,8 +3,6 @@
 ``python -m tests.support.cgroup_kill [ROOT]`` runs the check in a hierarchy, by default the one that hasys uses.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

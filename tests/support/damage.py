@@ -1,7 +1,5 @@
 """The four kinds of damage to a stored file, and the rows of the table in ``tests/integration/damage``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, Flag, auto

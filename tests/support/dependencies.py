@@ -1,7 +1,5 @@
 """Find out from its source what a test file depends on: helpers, modules of hasys, and files that it names."""
 
-from __future__ import annotations
-
 import ast
 import re
 from dataclasses import dataclass

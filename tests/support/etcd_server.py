@@ -1,7 +1,5 @@
 """Start real etcd servers for tests, on loopback and with mutual TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """A node with a disk on a SAN, on a fake ``/sys``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

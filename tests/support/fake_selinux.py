@@ -1,7 +1,5 @@
 """A stand-in for a machine with SELinux enforcing, on which labels follow the inode as they do on a disk."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A DRBD volume in memory, for the tests of its replica record."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 

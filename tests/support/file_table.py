@@ -1,7 +1,5 @@
 """One table of file types, modes, owners, ACLs, extended attributes, holes and links, for every way to copy a file."""
 
-from __future__ import annotations
-
 import os
 import stat
 import struct

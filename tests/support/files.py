@@ -1,7 +1,5 @@
 """Helpers for reading files that another process creates, moves and removes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

@@ -9,8 +9,6 @@ Lab machines boot in the same way. A process that exits there is restarted by a 
 restart time is part of what the tests assert.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import ctypes

@@ -1,7 +1,5 @@
 """Simulate a full disk with a file size limit. The kernel performs a short write, as on a nearly full disk."""
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Iterator
 from contextlib import contextmanager

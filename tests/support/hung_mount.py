@@ -1,7 +1,5 @@
 """Simulate a mount that hangs, for the code of this process."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Iterator

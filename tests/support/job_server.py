@@ -1,7 +1,5 @@
 """A directory that stands for a server with scheduled jobs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.comparison.machine import Machine

@@ -1,7 +1,5 @@
 """The event loop for test processes, in which many loops are created and closed in succession."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import Context

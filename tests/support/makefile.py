@@ -1,7 +1,5 @@
 """Determine what the Makefile targets run, based on ``make --dry-run``."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

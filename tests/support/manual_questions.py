@@ -1,7 +1,5 @@
 """The questions that the manual's search must answer with its first result."""
 
-from __future__ import annotations
-
 import tomllib
 from dataclasses import dataclass
 from pathlib import Path

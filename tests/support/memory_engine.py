@@ -1,7 +1,5 @@
 """A single-member, in-memory engine without consensus. It is for tests only."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ The functions take the wording of a code from the catalog. They therefore work o
 command and a field of a protobuf message. An unknown code or argument is an error, even in a negative assertion.
 """
 
-from __future__ import annotations
-
 import re
 from string import Formatter
 

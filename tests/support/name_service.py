@@ -1,7 +1,5 @@
 """Give :mod:`hasys.util.name_service` its own files, and a script in place of getent."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An OCF agent that has only metadata, for the tests of what hasys does with it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 AGENT = "ocf:test:Cache"

@@ -1,7 +1,5 @@
 """Run an OpenID Connect provider on loopback for tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from operator import attrgetter

@@ -3,8 +3,6 @@
 Usage: ``python tests/support/old_kernel.py 5.10 COMMAND...``. The kernel's other behavior stays that of the host.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

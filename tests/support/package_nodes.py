@@ -3,8 +3,6 @@
 They share one directory as the replicated data of the group ``app``. The test decides which node is the Active.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Allocate ports and addresses for servers that a test is about to start, or on which a test needs no listener."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 from functools import cache

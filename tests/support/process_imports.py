@@ -1,7 +1,5 @@
 """Start the long-running processes of a member, and list the modules that each has loaded when it begins its work."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

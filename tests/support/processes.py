@@ -1,7 +1,5 @@
 """An idle process for tests that look at /proc."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 At first, systemd runs mariadb.service and worker.service on n1. The group is ``db``, and its Standby is n2.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Callable, Coroutine, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The nodes of :mod:`tests.support.package_nodes` with a real rpm and a real dnf, and a Standby's scratch layer."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

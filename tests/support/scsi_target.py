@@ -1,7 +1,5 @@
 """A LUN that implements the persistent reservations of SPC-3, of the type "write exclusive, registrants only"."""
 
-from __future__ import annotations
-
 import struct
 
 from hasys.linux.disks.scsi import ScsiError

@@ -1,7 +1,5 @@
 """Build replicated resources with the status that their nodes would report."""
 
-from __future__ import annotations
-
 from hasys.v1 import objects_pb2 as pb
 
 

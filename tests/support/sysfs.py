@@ -1,7 +1,5 @@
 """A fake ``/sys`` with block devices."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

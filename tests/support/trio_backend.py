@@ -1,7 +1,5 @@
 """Run the tests in virtual time, on trio's mock clock, which jumps ahead whenever all tasks are waiting."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

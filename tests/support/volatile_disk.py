@@ -1,7 +1,5 @@
 """A file system that loses its unsynced writes at a power cut. Killing processes cannot reveal a missing fsync."""
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

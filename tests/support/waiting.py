@@ -1,7 +1,5 @@
 """Helpers for waiting on conditions in the test's own event loop, on a machine that may be busy."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

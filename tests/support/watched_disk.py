@@ -1,7 +1,5 @@
 """A file system and a cgroup for tests of the write watch, which must not watch the host's own mounts."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

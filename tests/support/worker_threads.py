@@ -1,7 +1,5 @@
 """Keep anyio's worker threads from outliving a test, or a namespace that the test has entered."""
 
-from __future__ import annotations
-
 import sys
 import threading
 

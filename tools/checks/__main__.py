@@ -1,7 +1,5 @@
 """Run CI, the release check or the rotating suites. Whatever has passed on the same sources is skipped."""
 
-from __future__ import annotations
-
 import argparse
 import math
 import os

@@ -1,7 +1,5 @@
 """The results of checks: a directory for each version of the code, with a file of JSON lines for each step."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Run steps, record their results, and skip what has passed on the same sources."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -4,8 +4,6 @@
 so each release tries new histories, and a failure can be repeated.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tools.checks.results import Sources, StepLog, committed_sources, results_dir

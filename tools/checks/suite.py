@@ -1,7 +1,5 @@
 """Run one suite of tools/checks/suites.py for the Makefile, or list the suites: ``suite [NAME [VARIABLE=VALUE ...]]``."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -4,8 +4,6 @@ A command is a line for the shell. ``$ARGS`` stands for the user's arguments, an
 names. The Makefile has the suites that share the options of CI's own steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

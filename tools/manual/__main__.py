@@ -1,7 +1,5 @@
 """Build the manual's site in out/site, and pack it as the web manager's online help in hasys/manager/help."""
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import logging

@@ -1,7 +1,5 @@
 """The MkDocs hooks that publish pages written for a forge, under the web manager's Content-Security-Policy."""
 
-from __future__ import annotations
-
 import hashlib
 import html
 import json

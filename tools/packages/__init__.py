@@ -1,7 +1,5 @@
 """Reproducible builds of the wheel, sdist, .deb and .rpm into ``dist/``, run by ``make packages``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Build the wheel, sdist, .deb, .rpm and a client-only wheel, and the packages of hasys-python, into dist/."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import platform

@@ -3,8 +3,6 @@
 The wheel contains the same modules under the same names as the full package.
 """
 
-from __future__ import annotations
-
 import platform
 import shutil
 import subprocess

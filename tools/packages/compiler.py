@@ -4,8 +4,6 @@ The compiler of the build machine links against that machine's glibc. Zig's C co
 versions of every glibc for every architecture, so that the result is the same on all build machines.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import subprocess

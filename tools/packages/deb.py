@@ -1,7 +1,5 @@
 """Build the .deb from the installation tree and the dpkg control files."""
 
-from __future__ import annotations
-
 import email.utils
 import hashlib
 import os

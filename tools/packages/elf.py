@@ -1,7 +1,5 @@
 """Check that the compiled files of a package load on every system that the package claims to support."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

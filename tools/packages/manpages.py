@@ -1,7 +1,5 @@
 """Generate man pages and shell completion scripts from the commands and their ``--help`` text."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Progress output for the steps of a build."""
 
-from __future__ import annotations
-
 import time
 
 

@@ -4,8 +4,6 @@ The tree is a subset of the conda-forge packages in ``packaging/python/MACHINE.l
 library, and the shared libraries that its extension modules need.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

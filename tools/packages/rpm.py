@@ -1,7 +1,5 @@
 """Build the .rpm from the same installation tree as the .deb."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Shrink the installation tree by removing debug symbols and hard-linking duplicate files."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

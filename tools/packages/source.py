@@ -1,7 +1,5 @@
 """Build the wheel and the sdist of hasys itself."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

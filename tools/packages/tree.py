@@ -5,8 +5,6 @@ for one Python version are below ``lib/python3.X``, and everything else is store
 distribution's Python therefore needs no change.
 """
 
-from __future__ import annotations
-
 import email
 import gzip
 import os

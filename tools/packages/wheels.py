@@ -3,8 +3,6 @@
 The versions and the hashes come from requirements.lock.
 """
 
-from __future__ import annotations
-
 import importlib.metadata
 import re
 import subprocess

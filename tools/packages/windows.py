@@ -1,7 +1,5 @@
 """Build the wheel for Windows, which is the Linux wheel without its compiled extension."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

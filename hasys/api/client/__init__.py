@@ -4,8 +4,6 @@ Any server of the cluster can handle a request. The client finds one that respon
 deadline (:mod:`hasys.api.client.rpc_caller`), and raises the errors of ``hasys.model.errors``.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 The subject of the caller's certificate carries the whole identity: ``O=hasys:<cluster id>, OU=<role>, CN=<name>``.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Callable, Iterable, Mapping

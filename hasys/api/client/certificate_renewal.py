@@ -1,7 +1,5 @@
 """The renewal of a client's own certificate through the API. The client keeps its key."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """A client's connection to one server of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The client configuration: server addresses and credentials, from client.yaml or from a node's configuration."""
 
-from __future__ import annotations
-
 import contextlib
 import stat
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Record a ``FileDamaged`` event for each notice that a process of this member has left."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The call metadata with which a manager acts on behalf of a user. Servers check that user's permissions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -77,7 +75,7 @@ def decode_user(value: str | bytes) -> UserIdentity:
     )
     try:
         data = json.loads(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise error from None
     if not isinstance(data, dict) or not isinstance(data.get("person"), str):
         raise error

@@ -1,7 +1,5 @@
 """Enroll a web manager, which uses a token from ``hasys manager invite`` to fetch its certificate from a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import shutil
@@ -41,7 +39,7 @@ async def join_manager(token: str, folder: Path | Callable[[str], Path]) -> Path
         try:
             await fetch_files(join_token, handler)
             break
-        except (TimedOut, Unreached):
+        except TimedOut, Unreached:
             if enrollment.directory is None or attempt == MAX_ATTEMPTS:
                 enrollment.discard()
                 raise

@@ -1,7 +1,5 @@
 """Report a member's certificate to the cluster, as an event for users and an expiry time for the node's status."""
 
-from __future__ import annotations
-
 import datetime
 
 from google.protobuf.timestamp_pb2 import Timestamp

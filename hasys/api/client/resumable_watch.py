@@ -1,7 +1,5 @@
 """Merge the segments of an interrupted watch into one stream without gaps or duplicates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from hasys.api.schema.kinds import Ref, has_labels, metadata, ref_of

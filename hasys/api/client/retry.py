@@ -1,7 +1,5 @@
 """The backoff and deadlines for retrying RPCs."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

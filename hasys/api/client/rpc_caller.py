@@ -1,7 +1,5 @@
 """Server selection and retries for RPCs. The leader, or the node's own server, is preferred."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Reassemble the full cluster status from a stream that carries only changes."""
 
-from __future__ import annotations
-
 from hasys.v1 import api_pb2 as api
 
 

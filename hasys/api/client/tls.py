@@ -1,7 +1,5 @@
 """The TLS credentials and gRPC options of servers and clients. Each cluster uses mutual TLS with its own CA."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 import threading

@@ -5,8 +5,6 @@ whether its clock would fail gRPC's handshake. Everything after that is HTTP/2.
 See docs/development/decisions/0109-wrong-dates.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging

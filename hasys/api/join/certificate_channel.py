@@ -4,8 +4,6 @@ It ignores validity periods, so that an expired certificate can be renewed. The 
 and leaves the work to a helper process. See docs/development/decisions/0079-certificate-renewal.md.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import ssl

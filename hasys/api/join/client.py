@@ -1,7 +1,5 @@
 """The client side of ``hasys join``: fetch the member's files from the join server, and confirm that they are saved."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets
@@ -240,7 +238,7 @@ def _parse_offer(response: dict[str, Any]) -> JoinOffer:
             tuple(map(int, response["ports"])), float(response["time"]), response.get("manager") is True,
             response.get("runsGroups") is True, response.get("fromVirtual") is True,
         )  # fmt: skip
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys")) from None
 
 

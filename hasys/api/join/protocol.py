@@ -6,8 +6,6 @@ fresh nonce from each side. A man in the middle presents a different certificate
 the other.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac
@@ -73,7 +71,7 @@ async def receive_message(reader: asyncio.StreamReader) -> dict[str, Any]:
         message = json.loads(await reader.readuntil(b"\n"))
     except asyncio.IncompleteReadError:
         raise ConnectionResetError("the connection was closed") from None
-    except (asyncio.LimitOverrunError, ValueError, RecursionError):
+    except asyncio.LimitOverrunError, ValueError, RecursionError:
         raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys")) from None
     if not isinstance(message, dict):
         raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys"))

@@ -4,8 +4,6 @@ The token is designed to be typed from one screen to another. It has no look-ali
 a checksum that catches typing errors before any server is contacted.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import re

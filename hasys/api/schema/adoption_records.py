@@ -1,7 +1,5 @@
 """Read and write the record of an adoption (:mod:`hasys.model.adoption`), which each adopted group has a copy of."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The summary of an adoption in the status of a group."""
 
-from __future__ import annotations
-
 from hasys.api.schema.adoption_records import progress_of
 from hasys.model.adoption import AdoptionPhase
 from hasys.v1 import api_pb2 as api

@@ -1,7 +1,5 @@
 """Complete the timing of an applied Cluster before it is stored, and check it against the watchdogs."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Recognize in a status that two servers of one site have each continued alone."""
 
-from __future__ import annotations
-
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import describe_time

@@ -3,8 +3,6 @@
 Until the directory has started it is read-only, so the ConfigFile would fail on every node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 

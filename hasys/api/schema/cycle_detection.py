@@ -1,7 +1,5 @@
 """Detect cycles in a dependency graph, such as the start order that ``after`` defines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 

@@ -1,7 +1,5 @@
 """Which nodes have the replicated data of a stored group. :mod:`hasys.model.data_holders` has the rules."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from hasys.api.schema.kinds import Resource, replicated_directory, resource_kind

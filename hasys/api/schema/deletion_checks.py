@@ -1,7 +1,5 @@
 """Check whether an object may be deleted."""
 
-from __future__ import annotations
-
 from hasys.api.schema import farm_expansion, group_dependencies, group_placement
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import KINDS, Ref, unwrap_resource

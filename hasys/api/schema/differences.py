@@ -1,7 +1,5 @@
 """Evaluate the stored differences of a group from the point of view of its current Active."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 The leader applies these rules to the cluster status. Clients apply them to stored objects and to the member list.
 """
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import Resource
 from hasys.api.schema.virtual_ip_interfaces import is_restricted_to_others
 from hasys.model import compat

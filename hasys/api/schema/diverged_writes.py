@@ -1,7 +1,5 @@
 """Describe the acknowledged writes that are out of service because two sides of a group have written separately."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from google.protobuf.timestamp_pb2 import Timestamp

@@ -1,7 +1,5 @@
 """Convert between hasys errors and gRPC statuses. The status text has one line per fault."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 from string import punctuation

@@ -1,7 +1,5 @@
 """Filter events. Servers apply the filter, and clients apply it again because an older leader ignores it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import NamedTuple

@@ -6,8 +6,6 @@ one clock, and each is late by at most the transit time of a report. ``clocks`` 
 changed during the timeline; the differences between those leaders' wall clocks then affect the intervals.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass

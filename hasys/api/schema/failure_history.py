@@ -1,7 +1,5 @@
 """Derive from the events since when each lost node is lost, and which groups have failed over as a result."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import takewhile
 

@@ -1,7 +1,5 @@
 """Validate farms and derive their per-node instances. See docs/development/architecture/farms.md."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The levels and devices of a Fencing, and the time that fencing can take. A single agent counts as one level."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.api.schema.protobuf_time_conversion import duration, duration_field_seconds, seconds

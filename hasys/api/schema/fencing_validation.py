@@ -1,7 +1,5 @@
 """Validate the spec of a Fencing, which has either one agent or levels of devices."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from hasys.api.schema.field_rules import Problem

@@ -4,8 +4,6 @@ A key is a path below ``spec`` with standard names, ``labels.NAME``, or ``displa
 list of named items, is selected by its name, as in ``env.LANG`` and ``nodes.n1.priority``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Interpret the rules attached to schema fields: defaults, validation and immutability. No kind is special-cased."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """The rules for the backup settings of a group, and what they mean for its nodes and its data."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 

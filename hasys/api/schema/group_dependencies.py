@@ -1,7 +1,5 @@
 """Validate dependencies between groups (``spec.needs``): every group must exist, and there must be no cycle."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from hasys.api.schema.cycle_detection import find_cycle

@@ -1,7 +1,5 @@
 """Validate the placement rules of groups (``spec.placement``) against each other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from hasys.api.schema.cycle_detection import find_cycle

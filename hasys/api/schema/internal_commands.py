@@ -1,7 +1,5 @@
 """Tell the commands that hasys sends to nodes for its own workflows from those that a person has run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.v1 import objects_pb2 as pb

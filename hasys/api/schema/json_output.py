@@ -1,7 +1,5 @@
 """The JSON documents that scripts and the support bundle rely on (see docs/reference/json.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

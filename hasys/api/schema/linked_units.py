@@ -1,7 +1,5 @@
 """The units of other groups to which ``hasys protect`` found a link. An agent misses links that only code names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from hasys.v1 import objects_pb2 as pb

@@ -3,8 +3,6 @@
 Each function returns whether it changed the spec.
 """
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterable, MutableSequence
 

@@ -6,8 +6,6 @@ The protobuf schema defines the syntax. Field names are in lowerCamelCase, durat
 by name, and a message with a ``shorthand`` option may be written as a scalar or a mapping.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

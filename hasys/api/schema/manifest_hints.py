@@ -1,7 +1,5 @@
 """Suggest corrections for common mistakes in manifests."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection

@@ -4,8 +4,6 @@ The level depends on the descriptions of the kinds, which import protobuf. The g
 not need this module, because only stores report a level. A guard receives the cluster's level from its agent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.api.schema.kinds import KINDS

@@ -1,7 +1,5 @@
 """Validate the combinations of monitor settings that the per-field rules of the schema cannot express."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """Find the resources that stay active on a lost node because neither the guard nor a reset of the node ends them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hasys.api.schema.fence_levels import explain_shared_levels

@@ -5,8 +5,6 @@ that the input defines is taken to have no further resources. A group that it on
 so nothing that depends on such a group is a fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

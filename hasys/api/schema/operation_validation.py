@@ -1,7 +1,5 @@
 """Validate operation requests against a read-only view of the stored state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal
 

@@ -1,7 +1,5 @@
 """The state that results from an apply request, and the checks against it that several kinds of resource share."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from hasys.api.schema.field_rules import Problem

@@ -4,8 +4,6 @@ The leader waits this long before it starts the group elsewhere. So does a node 
 (docs/guides/two-servers.md).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.api.schema.kinds import RESOURCES, Resource, resource_kind

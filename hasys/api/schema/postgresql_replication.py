@@ -1,7 +1,5 @@
 """The defaults and the rules of the replication settings of a PostgreSQL resource."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Read the stored state of a promotable OCF resource, and check its limits."""
 
-from __future__ import annotations
-
 import re
 
 from hasys.api.schema.prose_fields import get_prose

@@ -1,7 +1,5 @@
 """Read the results of the monitors that prove that a group works on a node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 

@@ -4,8 +4,6 @@ Such a field has the option ``(prose)``. Its protobuf message has a field ``code
 :func:`hasys.model.coded_messages.encode_codes` for all of its prose fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 from typing import Any

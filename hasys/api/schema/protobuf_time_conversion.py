@@ -1,7 +1,5 @@
 """Conversions between protobuf and Python values: durations, timestamps and the timing model."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -123,7 +121,7 @@ def format_time(value: Timestamp) -> str:
     """Format a timestamp as RFC 3339 in UTC, with milliseconds."""
     try:
         moment = datetime.fromtimestamp(value.seconds, UTC)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return "0001-01-01T00:00:00Z"
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{value.nanos // 1_000_000:03d}Z"
 

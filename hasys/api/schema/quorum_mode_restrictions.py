@@ -1,7 +1,5 @@
 """Restrictions that follow from how a cluster forms its quorum: two nodes without a witness, or an etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from hasys.api.schema.errors import Fault

@@ -1,7 +1,5 @@
 """Read the typed reasons that accompany the texts of a group's status."""
 
-from __future__ import annotations
-
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model import compat
 from hasys.model.message_codes import Reason

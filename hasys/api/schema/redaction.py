@@ -1,7 +1,5 @@
 """Remove names, free text and command lines from texts and events."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Set as AbstractSet
 

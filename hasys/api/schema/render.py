@@ -1,7 +1,5 @@
 """Render objects as JSON or YAML, with the structure and field names of a manifest and with defaults filled in."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from typing import Any, cast

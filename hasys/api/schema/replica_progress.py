@@ -1,7 +1,5 @@
 """Describe the resync or the verification of a directory replica, for the status and for commands that wait."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.progress import describe_progress, describe_time_left

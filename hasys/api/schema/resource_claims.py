@@ -5,8 +5,6 @@ holds must be released first, because the two groups may run on different nodes.
 the group sequences both steps. All functions are pure and work on a read-only view.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Protocol
 

@@ -4,8 +4,6 @@ Each survivor numbers its changes in a range of its own. A client that has follo
 another with a lower range (docs/development/decisions/0077-survivor.md).
 """
 
-from __future__ import annotations
-
 from hasys.model.placement_records import RECOVERY_JUMP
 
 

@@ -1,7 +1,5 @@
 """Select the resources that a restart in place stops and starts. The functions here are pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from hasys.api.schema.kinds import Resource, resource_kind

@@ -1,7 +1,5 @@
 """Read from a status whether a group serves, will start by itself, or needs an operator, and say how it serves."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.api.schema.adoption_view import is_with_other_manager

@@ -1,7 +1,5 @@
 """Combine the reports of a PostgreSQL database's nodes into whether each replication slot would survive a failover."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hasys.api.schema.prose_fields import get_prose

@@ -4,8 +4,6 @@ Each check returns what is wrong and how to fix it, or "" if the text is valid. 
 description of its format in docs/reference/manifests.md, so it is a noun phrase.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import signal

@@ -1,7 +1,5 @@
 """The records of multi-step commands that have begun and not finished, which the cluster's status keeps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from hasys.model.coded_messages import concat, msg, verbatim

@@ -4,8 +4,6 @@ The functions are pure, so that a client that displays permissions gets the same
 them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum

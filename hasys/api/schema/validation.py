@@ -4,8 +4,6 @@ Each object is first checked against the schema rules. The input as a whole is t
 names, groups, start order and addresses. The functions are pure, and no user input makes them raise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from hasys.api.schema import (

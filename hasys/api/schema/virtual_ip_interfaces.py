@@ -1,7 +1,5 @@
 """Determine on which nodes and interfaces a virtual IP is configured."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hasys.model.network_faults import bgp_interface

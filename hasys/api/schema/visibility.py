@@ -4,8 +4,6 @@ It runs when data is read, so it also covers what earlier versions stored. Its a
 :mod:`hasys.api.schema.visible_fields`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache, cached_property

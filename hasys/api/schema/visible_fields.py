@@ -4,8 +4,6 @@
 web manager reads a cluster as a Viewer of all groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 The parser's cost is bounded: it rejects aliases and tags, limits depth and size, and does not recurse.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field

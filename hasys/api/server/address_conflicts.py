@@ -6,8 +6,6 @@ a new one for which another machine answers. The driver does not ask, because a 
 of a remote site first starts in one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Ask this machine's networks which machines have some addresses. The function blocks, and needs root."""
 
-from __future__ import annotations
-
 import ipaddress
 import time
 from collections.abc import Iterable

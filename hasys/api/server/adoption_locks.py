@@ -1,7 +1,5 @@
 """Refuse changes to a group while it changes hands between hasys and another cluster manager."""
 
-from __future__ import annotations
-
 from hasys.api.schema.adoption_records import adoption_phase, progress_of
 from hasys.api.schema.kinds import Ref
 from hasys.model.adoption import AdoptionPhase, explain_handover

@@ -1,7 +1,5 @@
 """The Adoptions service, which keeps the record of an adoption (:mod:`hasys.model.adoption`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from hasys.api.schema.adoption_records import (

@@ -1,7 +1,5 @@
 """Turn an agent's report into mutations. Each item is judged separately, so a stale one does not block the rest."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial

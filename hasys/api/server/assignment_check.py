@@ -1,7 +1,5 @@
 """Check that a node's request concerns a group that is assigned to that node."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 

@@ -4,8 +4,6 @@ Admin and node certificates bypass these checks. The currently stored permission
 those of a stream that is already open.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time
@@ -181,7 +179,7 @@ class Authorizer:
             self._refresh_manager_last_seen(caller.name)
         try:
             self._check_request(name, request, caller, permissions)
-        except (Denied, Invalid):
+        except Denied, Invalid:
             if permissions.can_elevate:
                 raise elevation_required(caller) from None
             raise

@@ -1,7 +1,5 @@
 """The interface between the RPC layer and the services: the call context, and writes to the replicated state."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Look up a caller's permissions in the stored Access and Manager objects."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

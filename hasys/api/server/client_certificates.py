@@ -1,7 +1,5 @@
 """Renew the certificates of the API's callers, and refuse those of a CA that has been replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Store the records of multi-step commands, and notice when the client of such a command has gone."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Audit events for configuration changes. Every apply and delete records an event for each object that it changes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator, Sequence

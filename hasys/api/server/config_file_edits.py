@@ -3,8 +3,6 @@
 The content can be changed by applying a manifest or by editing the file on the Active node.
 """
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.kinds.config_file import KIND
 from hasys.model import cluster_level

@@ -4,8 +4,6 @@ Only the facts that differ are stored. A stored fact stays until its node report
 the loss of a node and a change of the leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from hasys.api.schema import differences

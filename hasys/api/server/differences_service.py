@@ -4,8 +4,6 @@ The complete facts stay in the leader's memory, and a new leader requests them a
 write to the store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import math

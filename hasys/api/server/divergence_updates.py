@@ -1,7 +1,5 @@
 """Add diverged writes to the status of their group, and record a user's choice. Each change carries its event."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC
 

@@ -5,8 +5,6 @@ Anyone who can write a command that root runs is root on the nodes, and a compro
 power.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 

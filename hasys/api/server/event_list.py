@@ -1,7 +1,5 @@
 """Select events by filter and cursor from a history of many thousands, without blocking the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

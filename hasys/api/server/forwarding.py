@@ -3,8 +3,6 @@
 Forwarded calls are cancelled when the leader changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Iterator

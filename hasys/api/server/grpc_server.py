@@ -3,8 +3,6 @@
 The leader serves calls itself. A follower forwards them to the leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

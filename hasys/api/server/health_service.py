@@ -5,8 +5,6 @@ should send other calls to another member. The protocol is described at
 https://github.com/grpc/grpc/blob/master/doc/health-checking.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ As in :mod:`hasys.api.server.replica_record_updates`, the record is stored in th
 and is written only if the object is unchanged since it was read.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref

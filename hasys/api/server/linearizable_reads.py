@@ -10,8 +10,6 @@ A client that requests ``Stale`` consistency gets whatever the member has applie
 that requests ``Observed`` gets that only if there is no leader, together with the uncommitted events of the node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 
 from google.protobuf.message import DecodeError, Message

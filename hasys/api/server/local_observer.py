@@ -1,7 +1,5 @@
 """The store's access to what the guard and the agent of its node observe, for its answers without a leader."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 

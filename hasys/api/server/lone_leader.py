@@ -1,7 +1,5 @@
 """Keep a leader that needs no other voter from being told that the others are off while its own links are down."""
 
-from __future__ import annotations
-
 from anyio import to_thread
 
 from hasys.api.schema.kinds import virtual_ip

@@ -1,7 +1,5 @@
 """The Maintenance service, with which administrators manage members, sites and backups."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import ipaddress

@@ -4,8 +4,6 @@ The replica record, ``spec.cluster`` and the parameter of the module change in o
 change ``spec.cluster``, which is immutable for users.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.api.schema import field_rules

@@ -1,7 +1,5 @@
 """Collect the response of ``Nodes.Describe`` from the files of this machine."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from hasys.api.schema.prose_fields import set_prose

@@ -4,8 +4,6 @@ Each store answers for its own machine through a helper process, which can hang 
 other machines are forwarded. No leader is needed, because these calls are used for troubleshooting.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress
@@ -112,7 +110,7 @@ class NodesService:
                 async with asyncio.timeout(INVENTORY_TIMEOUT):
                     output, _ = await child.communicate()
                 return api.InventoryResponse.FromString(output if child.returncode == 0 else b"\xff")
-            except (TimeoutError, DecodeError):
+            except TimeoutError, DecodeError:
                 raise Refused(
                     msg(
                         "api.inventory_timed_out",
@@ -137,7 +135,7 @@ class NodesService:
                 async with asyncio.timeout(TRY_MONITOR_TIMEOUT):
                     output, _ = await child.communicate(objects)
                 return api.TryMonitorResponse.FromString(output if child.returncode == 0 else b"\xff")
-            except (TimeoutError, DecodeError):
+            except TimeoutError, DecodeError:
                 raise Refused(
                     msg(
                         "api.monitor_test_timed_out",

@@ -1,7 +1,5 @@
 """Describe the OCF resource agents of this machine for the Nodes service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from datetime import timedelta
 

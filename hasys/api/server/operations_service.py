@@ -1,7 +1,5 @@
 """The Operations service. Every operator command is stored as an object that eventually reaches a final state."""
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ The authorizer enforces the table, and docs/reference/access.md and a test of ev
 call that is not listed is for administrators only.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

@@ -4,8 +4,6 @@ Each function returns the record to store, or raises ``Refused`` or ``Invalid``.
 (:mod:`hasys.store.leader.policy_change_controller`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 

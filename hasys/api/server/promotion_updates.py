@@ -4,8 +4,6 @@ The agents decide the changes, and each one replaces the state that it was based
 bounds the state, and reserves a new term for the node to which the group is assigned.
 """
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.promotion import check_limits
 from hasys.api.server.assignment_check import explain_not_assigned

@@ -1,7 +1,5 @@
 """Derive the results of proofs from the reports of agents. Each function changes the status of the given monitor."""
 
-from __future__ import annotations
-
 from hasys.api.schema.proofs import ProofMethod, ProofOutcome
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time

@@ -5,8 +5,6 @@ since it was read. A group therefore never moves to a replica that is being excl
 cannot change the record. The one exception is the node that is still stopping a volume.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.api.schema.kinds import KINDS, Ref

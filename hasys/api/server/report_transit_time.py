@@ -6,8 +6,6 @@ last minute therefore approximates the offset, with an error of the fastest tran
 its excess over that minimum, whether a busy machine, retries or an election caused it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

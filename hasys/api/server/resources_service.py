@@ -1,7 +1,5 @@
 """The Resources service: apply, get, list, watch, delete and report."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress

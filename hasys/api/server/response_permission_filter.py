@@ -4,8 +4,6 @@ A user with a role in all groups sees everything except the commands that root r
 their responses are not filtered. :mod:`hasys.api.schema.visibility` has the rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Iterator

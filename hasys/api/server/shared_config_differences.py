@@ -4,8 +4,6 @@ The nodes examine their files at different moments. Without this, every edit on 
 its group for a few seconds and raise warnings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.v1 import objects_pb2 as pb

@@ -4,8 +4,6 @@ All streams share one :class:`StatusSnapshot`. It numbers the successive statuse
 part last changed. Each stream remembers the number of the last status that it sent, and the names that it has sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Generic, NamedTuple, TypeVar
 

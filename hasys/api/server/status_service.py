@@ -1,7 +1,5 @@
 """The Status service, which returns what ``hasys status`` shows, once or as a stream."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

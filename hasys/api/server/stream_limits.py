@@ -1,7 +1,5 @@
 """Limit the number of open streams, in total and per caller, so that no client can lock the others out."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager

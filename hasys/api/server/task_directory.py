@@ -4,8 +4,6 @@ Each task has a directory below ``DATA/tasks``. The store writes the record unti
 it when the command has ended. All functions block and may raise ``OSError``.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 A task's record has only the names of its secrets. The store keeps the values in memory until the task starts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hasys.api.schema.errors import Invalid

@@ -4,8 +4,6 @@ A task is kept on its node and not in the replicated state, because its most imp
 docs/development/decisions/0053-tasks.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """Make two nodes adopt the TTL of an applied Cluster for their takeovers (docs/development/decisions/0100)."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from copy import deepcopy

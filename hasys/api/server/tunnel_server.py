@@ -4,8 +4,6 @@ It ends the TLS connection and relays the bytes to a private gRPC server without
 with a random name, by which a call is matched with the certificate of its tunnel.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import os

@@ -1,7 +1,5 @@
 """The WhatIf service, which predicts the effect of an operation or of the loss of a node without changing anything."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Iterable, Mapping

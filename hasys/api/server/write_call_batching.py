@@ -6,8 +6,6 @@ each follower and for an fsync. The same code also runs twice as fast in a tight
 gRPC's.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable

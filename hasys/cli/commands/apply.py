@@ -1,7 +1,5 @@
 """The ``hasys apply`` and ``hasys config delete`` commands."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import shlex

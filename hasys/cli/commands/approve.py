@@ -1,7 +1,5 @@
 """``hasys manager approve``: review and run a task that was requested in the web manager."""
 
-from __future__ import annotations
-
 import asyncio
 import difflib
 import hashlib

@@ -1,7 +1,5 @@
 """The ``hasys cluster backup`` command."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from contextlib import suppress

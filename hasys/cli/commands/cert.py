@@ -1,7 +1,5 @@
 """The ``hasys cluster cert`` commands, which show, renew and issue certificates."""
 
-from __future__ import annotations
-
 import datetime
 import glob
 import stat
@@ -341,7 +339,7 @@ def issue(name: str, person: bool, admin: bool, days: int | None, ca: Path, out:
     try:
         settings = read_yaml(read_text(settings_file))
         cluster, servers = str(settings["cluster"]), [str(server) for server in settings["servers"]]
-    except (yaml.YAMLError, KeyError, TypeError):
+    except yaml.YAMLError, KeyError, TypeError:
         raise ConfigRefused(
             msg(
                 "cli_cert.invalid_client_settings",

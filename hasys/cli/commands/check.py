@@ -4,8 +4,6 @@ It follows the Monitoring Plugins guidelines: one line of the form ``SERVICE STA
 an exit status from 0 to 3.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """The ``hasys command-files`` command, which runs an operation when a file appears in a directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

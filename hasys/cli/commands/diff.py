@@ -1,7 +1,5 @@
 """The ``hasys doctor diff`` command, which shows, fixes and accepts the differences between the nodes of a group."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from typing import Any

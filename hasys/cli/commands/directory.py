@@ -1,7 +1,5 @@
 """The ``hasys directory`` commands, which show and verify the replicas of replicated directories."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The ``hasys directory relabel`` command, which restores the SELinux labels of this node's replica."""
 
-from __future__ import annotations
-
 import os
 
 import click

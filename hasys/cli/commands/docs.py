@@ -1,7 +1,5 @@
 """Prints and searches the installed manual, for ``hasys help`` and under the former name ``docs``."""
 
-from __future__ import annotations
-
 import os
 import sys
 from dataclasses import replace

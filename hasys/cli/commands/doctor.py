@@ -1,7 +1,5 @@
 """The ``hasys doctor`` command, which checks this machine and a node's configuration and suggests fixes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterable

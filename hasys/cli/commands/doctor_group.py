@@ -1,7 +1,5 @@
 """``hasys doctor GROUP``, which answers whether a group would fail over."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.api.schema.proofs import ProofOutcome

@@ -1,7 +1,5 @@
 """The ``hasys data downgrade`` command. It needs neither a majority nor the other node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """The ``hasys config edit`` command, which changes one stored object in a text editor."""
 
-from __future__ import annotations
-
 import os
 import sys
 import tempfile

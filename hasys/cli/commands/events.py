@@ -1,7 +1,5 @@
 """The ``hasys events`` and ``hasys events --history`` commands."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

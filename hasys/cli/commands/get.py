@@ -1,7 +1,5 @@
 """The ``hasys config get`` and ``hasys describe`` commands."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from typing import Any

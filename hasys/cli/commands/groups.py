@@ -1,7 +1,5 @@
 """The command groups that only collect commands from other modules."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """The ``hasys help`` command, which leads to the help of a command or to the manual."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

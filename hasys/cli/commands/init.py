@@ -3,8 +3,6 @@
 Either all of them are written or none.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

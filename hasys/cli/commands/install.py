@@ -4,8 +4,6 @@ By default the units are only printed. ``--apply`` writes them, ``--start`` also
 stops the service and removes the units.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

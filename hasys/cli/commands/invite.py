@@ -1,7 +1,5 @@
 """``hasys node invite``: issue a new join token for a member that has not joined or has lost its machine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

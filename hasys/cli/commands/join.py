@@ -1,7 +1,5 @@
 """The ``hasys join`` command, which makes this machine the member that a join token was issued for."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

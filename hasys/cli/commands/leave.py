@@ -1,7 +1,5 @@
 """``hasys node leave``: remove this machine from its cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

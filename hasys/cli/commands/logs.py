@@ -1,7 +1,5 @@
 """The ``hasys node logs`` command, which prints the log of hasys's own processes on a node."""
 
-from __future__ import annotations
-
 import sys
 
 import click

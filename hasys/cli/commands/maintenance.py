@@ -1,7 +1,5 @@
 """``hasys maintenance``: start, end and list the maintenance mode of groups and nodes."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import click

@@ -1,7 +1,5 @@
 """The ``hasys node`` commands, which list and change the membership of a running cluster."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from contextlib import suppress

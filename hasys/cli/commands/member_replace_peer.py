@@ -1,7 +1,5 @@
 """The form of ``hasys node replace`` for a two-node cluster, whose survivor has no majority."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

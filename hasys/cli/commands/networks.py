@@ -1,7 +1,5 @@
 """The ``hasys doctor networks`` command, which shows the heartbeat state of each network between each pair of nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import combinations

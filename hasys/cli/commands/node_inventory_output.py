@@ -1,7 +1,5 @@
 """The output of ``hasys node inventory``, which lists the hardware, services and users of a machine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

@@ -1,7 +1,5 @@
 """The ``hasys ocf`` commands, which show the OCF resource agents that the nodes have."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The commands that request an operation. Each one creates an ``Operation`` object and waits for it to finish."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The ``hasys cluster policy`` commands, which show and change the policy of a running two-node cluster."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The commands that run the processes of a node, such as ``hasys node run`` and ``hasys store run``."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Except for ``resolve``, the commands read the node's own index and need neither a majority nor a running agent.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

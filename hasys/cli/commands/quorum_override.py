@@ -6,8 +6,6 @@ leader's decisions apply again as soon as there is a leader. See docs/developmen
 docs/guides/service-down.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

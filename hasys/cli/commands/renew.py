@@ -1,7 +1,5 @@
 """The ``hasys renew`` and ``hasys node upgrade`` commands, which restart this machine's processes after an upgrade."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import nullcontext, redirect_stdout
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The ``hasys data`` commands, which repair the replicas of databases and directories."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """``hasys data status`` and ``hasys data verify``, which work for every kind of replicated data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

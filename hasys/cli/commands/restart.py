@@ -1,7 +1,5 @@
 """The ``hasys restart`` command."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The ``hasys cluster restore`` command."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Sequence

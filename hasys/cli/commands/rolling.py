@@ -1,7 +1,5 @@
 """The ``hasys cluster patch -- COMMAND`` command."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """The ``hasys node exec NODE -- COMMAND`` command."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.api.schema.prose_fields import get_prose

@@ -1,7 +1,5 @@
 """``hasys cluster site``: let another site take over, and resolve the situations that follow from that."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

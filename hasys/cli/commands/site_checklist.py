@@ -1,7 +1,5 @@
 """``hasys cluster site checklist``: print the steps for a takeover by another site."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 

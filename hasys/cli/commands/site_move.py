@@ -1,7 +1,5 @@
 """The ``hasys cluster site move`` command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

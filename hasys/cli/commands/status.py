@@ -1,7 +1,5 @@
 """The ``hasys status`` command."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """The ``hasys doctor support`` command, which collects diagnostic data without secrets into one archive."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The ``hasys doctor monitor`` command, which runs a stored or not yet stored monitor once and prints the result."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

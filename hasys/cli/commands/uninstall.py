@@ -1,7 +1,5 @@
 """The ``hasys node uninstall`` command, which is ``hasys install --remove`` for this machine's member."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

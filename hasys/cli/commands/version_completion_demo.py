@@ -1,7 +1,5 @@
 """The small commands ``hasys version``, ``hasys completion`` and ``hasys demo``."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 from ipaddress import IPv4Address, IPv6Address, ip_address

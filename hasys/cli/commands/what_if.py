@@ -1,7 +1,5 @@
 """The ``hasys doctor what-if`` command, and the ``--dry-run`` option of the commands that request an operation."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hasys join`` and ``hasys install`` commands of Windows, where the only possible member is a witness."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """The ``hasys witness`` commands, which manage the clusters of a shared witness."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

@@ -1,7 +1,5 @@
 """The ``hasys witness serve`` command, which runs the shared witness."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.node.shared_witness import supervisor

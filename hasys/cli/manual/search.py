@@ -3,8 +3,6 @@
 The online help must work without a server, so tools/manual/search_worker.js ranks in the same way in the browser.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import unicodedata

@@ -3,8 +3,6 @@
 The menu prints and runs ordinary hasys commands, so their checks, confirmations and history entries apply.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import signal

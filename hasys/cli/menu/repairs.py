@@ -1,7 +1,5 @@
 """List the repairs that the menu offers. For a service that is down, ``hasys recover`` decides. There is no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Collect the state of the cluster and of this node for ``hasys menu``. No part of it needs a majority."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client

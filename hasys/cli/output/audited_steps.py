@@ -1,7 +1,5 @@
 """Describe in words the node steps that carry out a person's command, for ``hasys events --history``."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Mapping
 from typing import Any

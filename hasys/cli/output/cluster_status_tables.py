@@ -1,7 +1,5 @@
 """Format a status response as detailed tables. This module does no I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable, Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """The table columns that ``hasys config get`` shows for each kind of object. This module does no I/O."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

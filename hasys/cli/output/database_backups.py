@@ -1,7 +1,5 @@
 """The table and the summary lines that show the backups of a PostgreSQL database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from rich.console import RenderableType

@@ -1,7 +1,5 @@
 """The status lines about the configuration of a PostgreSQL database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.api.schema.prose_fields import get_prose

@@ -1,7 +1,5 @@
 """The lines that show an unfinished restore of a PostgreSQL database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.cli.output.printing import make_time_formatter

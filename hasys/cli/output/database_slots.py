@@ -1,7 +1,5 @@
 """The table, the JSON and the summary line that show the replication slots of a PostgreSQL database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

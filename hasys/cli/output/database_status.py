@@ -1,7 +1,5 @@
 """The summary and the table of replicas that show the status of a PostgreSQL database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from rich.console import RenderableType

@@ -1,7 +1,5 @@
 """Formatting of drill reports for ``hasys status`` and ``hasys doctor drill``."""
 
-from __future__ import annotations
-
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed, now
 from hasys.cli.output.printing import TimeFormatter

@@ -1,7 +1,5 @@
 """Render the timelines of ``hasys events --history`` as tables, as JSON, and as an SVG image for either theme."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 from xml.sax.saxutils import escape

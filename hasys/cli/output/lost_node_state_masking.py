@@ -1,7 +1,5 @@
 """Show the states that a lost node last reported as ``Unknown`` in ``hasys config get`` and ``hasys describe``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

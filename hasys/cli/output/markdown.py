@@ -1,7 +1,5 @@
 """Reflow the Markdown pages of the manual, including their tables, to a terminal's width. This module does no I/O."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import Iterator, Sequence

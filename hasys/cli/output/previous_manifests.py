@@ -1,7 +1,5 @@
 """``hasys config get --previous``, which recovers earlier versions of objects from their change events."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Output helpers: tables for users and JSON for scripts. Colors are used only on a terminal that allows them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Describe when, where and how a group was proven."""
 
-from __future__ import annotations
-
 from hasys.api.schema.proofs import ProofMethod, ProofOutcome, advise_request, has_request
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.output.printing import TimeFormatter

@@ -2,8 +2,6 @@
 loses.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -176,5 +174,5 @@ def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -
                 )
             )
         return LocalReplicaState(asyncio.run(recovery_point(cluster)), primary)
-    except (HasysError, OSError):
+    except HasysError, OSError:
         return LocalReplicaState()  # A failed inspection must not block recovery; the loss is reported as unknown.

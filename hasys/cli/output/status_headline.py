@@ -1,7 +1,5 @@
 """The sentences that say what has happened to the servers and the services, and what to do next."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from hasys.api.schema.diverged_writes import describe_writes

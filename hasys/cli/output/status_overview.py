@@ -1,7 +1,5 @@
 """The page of ``hasys status``: a row for each service, a line for the servers, and a note for each problem."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 

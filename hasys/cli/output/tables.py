@@ -9,8 +9,6 @@ A printed command is never broken: the terminal wraps it without a line break, s
 Widths are measured in screen cells, so 서버 has a width of four.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence

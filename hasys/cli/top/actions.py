@@ -1,7 +1,5 @@
 """The actions that ``hasys top`` offers for a row, each with its question, warning and operation. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The Textual application of ``hasys top``: its tables, key bindings and dialogs. Other modules supply the content."""
 
-from __future__ import annotations
-
 import asyncio
 
 from rich.cells import cell_len

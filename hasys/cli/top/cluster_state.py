@@ -1,7 +1,5 @@
 """The snapshot of the cluster that ``hasys top`` displays, and its table rows. No terminal or clock is used."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime

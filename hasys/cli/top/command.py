@@ -1,7 +1,5 @@
 """The ``hasys top`` command."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

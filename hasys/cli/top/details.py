@@ -1,7 +1,5 @@
 """Render the detail page of a group, node, monitor or event as plain text, with one fact per line."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from rich.cells import cell_len, set_cell_size

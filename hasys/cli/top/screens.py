@@ -1,7 +1,5 @@
 """The screens that open over the tables: the detail page and the confirmation dialog."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from textual.app import ComposeResult

@@ -1,7 +1,5 @@
 """Merge the cluster's status stream and object watch into one snapshot. If a server fails, the client uses another."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -66,6 +64,6 @@ async def _retry_forever(follow: Callable[[], Awaitable[None]]) -> None:
             await follow()
         except Refused:
             raise
-        except (Unavailable, Unknown):
+        except Unavailable, Unknown:
             pass
         await asyncio.sleep(_RETRY_SECONDS)

@@ -1,7 +1,5 @@
 """Read which commit a Git checkout has. Git itself may be missing, and would run commands from the user's settings."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import PurePosixPath

@@ -5,8 +5,6 @@ directories. A sweep over all files finds those that were overwritten in place, 
 Everything that is remembered is in one file for each piece of software, so no process has to keep it in memory.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

@@ -4,8 +4,6 @@ A piece of software is named by a path: a directory, a single file, or ``SITE/NA
 a directory that several programs share. That name has no version, so that it is the same on every node.
 """
 
-from __future__ import annotations
-
 import csv
 import os
 import re

@@ -5,8 +5,6 @@ it. Its release is the version that it declares, or the digest of compiled code.
 A program in a Git checkout has a second name, whose release is the commit, because a pull need not change the version.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

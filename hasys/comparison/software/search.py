@@ -1,7 +1,5 @@
 """Find the unpackaged software that a program or a command belongs to."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

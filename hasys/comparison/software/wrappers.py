@@ -1,7 +1,5 @@
 """Read which command a shell script starts, without running it."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

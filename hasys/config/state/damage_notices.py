@@ -4,8 +4,6 @@ Damage is usually found while a process starts, when no store is reachable. A no
 one, so it needs no configuration and outlives the process.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Collection

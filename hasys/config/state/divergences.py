@@ -4,8 +4,6 @@ A record is written before the data is replaced, and stays until a user has chos
 repeats it to the store for as long, because a new cluster generation may lack it. Every method blocks on disk I/O.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@ with ``hasys quarantine delete``. The agent raises one ``DataQuarantined`` event
 Every function blocks on disk I/O. Call it from a worker thread in asynchronous code.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -7,8 +7,6 @@ never the result of a crash. See docs/development/decisions/0105-damaged-files.m
 Earlier versions read a record like any other file, and write it without a seal. Such a file prevails over the copy.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re
@@ -80,7 +78,7 @@ def list_names(directory: Path) -> list[str]:
     """Return the names of the files in a directory, including the records of which only the copy is left."""
     try:
         names = [file.name for file in directory.iterdir()]
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return []
     copied = {match[1] for name in names if (match := _COPY_NAME.fullmatch(name))}
     return sorted(copied | {name for name in names if not name.startswith(".")})
@@ -179,7 +177,7 @@ def _read_bytes(path: Path) -> bytes | None:
     """Return the bytes of a file, or None if there is none. A bad sector counts as damage."""
     try:
         return read_untrusted(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         if error.errno != errno.EIO:

@@ -1,7 +1,5 @@
 """The saved progress of ``hasys rolling``. The command writes it, and the API of the same machine reports it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -97,6 +95,6 @@ class PlanFile:
                 os.lockf(file.fileno(), os.F_TEST, 0)
         except FileNotFoundError:
             return False
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             return True
         return False

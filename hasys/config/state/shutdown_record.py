@@ -3,8 +3,6 @@
 The other nodes have then probably shut down too, and a former Active may have saved state that only it has.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from pathlib import Path

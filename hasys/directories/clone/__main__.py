@@ -1,7 +1,5 @@
 """The entry point of a clone process. See :class:`hasys.directories.clone.messages.CloneRequest`."""
 
-from __future__ import annotations
-
 import argparse
 import resource
 import select

@@ -3,8 +3,6 @@
 Objects are identified by inode, so a set needs no paths, stays valid when they are renamed, and keeps none in use.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Open the objects of a replica and of its clone by key, one name at a time and without following symbolic links."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The disk space that a clone leaves to the real replicas. A fraction alone would rule out clones on large disks."""
 
-from __future__ import annotations
-
 import os
 import stat as modes
 import threading

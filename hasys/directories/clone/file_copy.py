@@ -3,8 +3,6 @@
 Whatever is already equal is left alone if possible, because restic reads every file whose ctime has changed.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

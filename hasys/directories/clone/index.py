@@ -4,8 +4,6 @@ It is an SQLite database, so memory does not grow with the tree. It has no journ
 interruption.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from typing import NamedTuple

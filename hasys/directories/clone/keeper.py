@@ -3,8 +3,6 @@
 This runs in the worker, so it works without an agent, and can rescue a write that has already found the disk full.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from concurrent import futures

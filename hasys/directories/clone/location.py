@@ -3,8 +3,6 @@
 Whoever uses or removes a clone holds the lock on its workspace. To reclaim a clone that is in use, remove ``WANTED``.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import threading

@@ -1,7 +1,5 @@
 """What a clone process exchanges with the agent and with a worker. Names and fields are the wire format."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Change the names in a clone and in its index together."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

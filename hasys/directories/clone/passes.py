@@ -1,7 +1,5 @@
 """Clone the directories of one or more groups at one instant: copy while they change, and freeze them for the rest."""
 
-from __future__ import annotations
-
 import math
 import os
 import select

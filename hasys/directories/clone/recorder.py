@@ -1,7 +1,5 @@
 """Record the changes that a worker makes to its replica, for as long as a clone process needs them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from hasys.directories.clone.change_set import NO_TAIL, ChangeSet, Key, make_key

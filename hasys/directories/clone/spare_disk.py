@@ -3,8 +3,6 @@
 Only a mount counts. A plain directory would fill the system disk as soon as the mount was missing.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ is newer than its change set, or torn, because the next change set covers that. 
 of its copy. If it has moved, its work waits until the changed names have moved the copy too.
 """
 
-from __future__ import annotations
-
 import os
 import stat as modes
 from collections.abc import Callable, Iterator

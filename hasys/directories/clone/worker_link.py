@@ -1,7 +1,5 @@
 """A clone process's connection to the worker of one group."""
 
-from __future__ import annotations
-
 import json
 import socket
 import sys

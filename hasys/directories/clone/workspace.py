@@ -1,7 +1,5 @@
 """The directory that holds the index and the markers of one clone, from locking it to making the clone durable."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Sequence

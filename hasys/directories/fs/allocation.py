@@ -4,8 +4,6 @@ The file system's search for free space cannot be prefetched. Steps are permitte
 not atomic. Each one is an ordinary change, so the receivers work in steps too. The kernel locks the file meanwhile.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from functools import partial

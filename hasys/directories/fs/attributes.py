@@ -1,7 +1,5 @@
 """FUSE requests for attributes: owner, mode, times, size, and extended attributes including ACLs."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat as modes

@@ -1,7 +1,5 @@
 """Create, remove and rename objects. Local FUSE requests and replicated changes share this code."""
 
-from __future__ import annotations
-
 import os
 import stat as modes
 from contextlib import suppress

@@ -4,8 +4,6 @@ A program expects the space to be available at once, so a change that runs out o
 repeated. The state belongs to the process, because several replicated directories may share a file system.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections import deque

@@ -1,7 +1,5 @@
 """FUSE requests for directory entries: lookup, create, remove, link and readdir."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat as modes

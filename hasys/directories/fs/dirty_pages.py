@@ -4,8 +4,6 @@ The kernel writes a file back when it is closed or synced. The worker needs the 
 before it stops while files are still open.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """FUSE requests that read, write and sync file data."""
 
-from __future__ import annotations
-
 import errno
 import os
 from functools import partial

@@ -1,7 +1,5 @@
 """The FUSE file system that covers a replicated directory and serves requests from the directory underneath."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ Freeing a range reads its extent map, removes its pages from the cache and, on e
 other, each for 128 MiB. None of the preparations changes the file, so the change itself stays one atomic step.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack, suppress
 

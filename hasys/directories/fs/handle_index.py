@@ -1,7 +1,5 @@
 """A compact map from stable inode numbers to locations. A dictionary would need ten times the memory."""
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import NamedTuple
 

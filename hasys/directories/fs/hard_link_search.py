@@ -1,7 +1,5 @@
 """Find another name of a file whose only known name was removed, without walking the tree in the event loop."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack, suppress

@@ -4,8 +4,6 @@ Only the kernel knows which objects are in use, so it is asked to drop unused on
 detach the mounts at and below it in every namespace, and break getcwd(3).
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from array import array

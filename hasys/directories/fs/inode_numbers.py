@@ -6,8 +6,6 @@ node. Such a file has to be searched for. One scan in a thread indexes all files
 later are added to the index. From then on, a number that is neither cached nor indexed belongs to a deleted file.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections import OrderedDict

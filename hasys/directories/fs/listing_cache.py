@@ -1,7 +1,5 @@
 """Find the name of an inode in a directory, without listing a large directory again for each of its files."""
 
-from __future__ import annotations
-
 import threading
 from array import array
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A prefetch only reads, and its results and errors are discarded. The event loop 
 of all changes stays in one thread. A prefetch that a concurrent change has overtaken merely costs time.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import resource

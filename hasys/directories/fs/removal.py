@@ -1,7 +1,5 @@
 """Delete a tree of files that other users can change."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import suppress

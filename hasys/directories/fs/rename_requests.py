@@ -4,8 +4,6 @@ Editors, package managers and log rotation replace files by renaming, and most o
 therefore cross the boundary of an exclusion. For the other replicas, such a file is removed or created.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator, Sequence

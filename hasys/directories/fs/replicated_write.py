@@ -3,8 +3,6 @@
 This is the Python path, which defines the behavior. ``native/requests.c`` does the same for the most common writes.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat as modes

@@ -4,8 +4,6 @@ A deferred request has had no effect, so it is equivalent to one that arrives la
 references to the nodes until the reply.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

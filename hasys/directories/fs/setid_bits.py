@@ -1,7 +1,5 @@
 """Clear the setuid and setgid bits of a file whose data an unprivileged caller has changed."""
 
-from __future__ import annotations
-
 import os
 import stat as modes
 

@@ -1,7 +1,5 @@
 """The context that all FUSE request handlers share: the tree, the replicator and the connection to the kernel."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Linux file system calls that Python does not offer, or not with all of their options."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

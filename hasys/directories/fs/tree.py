@@ -5,8 +5,6 @@ at a time and never follows a symbolic link. A node is kept while the kernel or 
 ancestors are kept too, so that a rename updates only one node.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

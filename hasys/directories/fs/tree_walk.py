@@ -1,7 +1,5 @@
 """Walk the underlying directory in a thread, while the event loop goes on changing it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Collection, Generator

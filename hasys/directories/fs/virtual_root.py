@@ -4,8 +4,6 @@ They therefore share one in-sync set, one change stream and one write-intent log
 another entry of the root.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

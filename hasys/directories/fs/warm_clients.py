@@ -4,8 +4,6 @@ The kernel cannot tell whether listing a directory, or looking up a new name, wo
 such request would slow down ``tar x`` and ``rm -r``, so a client's recent requests serve as the prediction.
 """
 
-from __future__ import annotations
-
 HITS_UNTIL_WARM = 16
 COLD_SECONDS = 1.0
 """How long a client cannot become warm after one of its prefetches has read the disk."""

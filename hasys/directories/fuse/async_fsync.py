@@ -3,8 +3,6 @@
 In Python, a thread would add more latency than the disk does, because each of its steps needs the GIL.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

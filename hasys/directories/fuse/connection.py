@@ -1,7 +1,5 @@
 """Read FUSE requests from /dev/fuse and send the replies."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A single-threaded event loop for FUSE requests, sockets, timers and the results of worker threads."""
 
-from __future__ import annotations
-
 import heapq
 import os
 import select

@@ -1,7 +1,5 @@
 """Mount, unmount and abort FUSE file systems with direct system calls, so that no helper program is needed."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

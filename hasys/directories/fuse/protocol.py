@@ -3,8 +3,6 @@
 This module does no I/O.
 """
 
-from __future__ import annotations
-
 import os
 from enum import IntEnum, IntFlag
 from stat import S_ISREG

@@ -4,8 +4,6 @@ This is a program of its own because a remount writes back dirty pages. A thread
 would keep the FUSE connection open after the worker was killed, and would then wait forever.
 """
 
-from __future__ import annotations
-
 import sys
 
 from hasys.directories.fuse import mount

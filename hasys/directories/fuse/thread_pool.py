@@ -1,7 +1,5 @@
 """Threads that run slow jobs for the event loop."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

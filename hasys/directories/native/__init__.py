@@ -3,8 +3,6 @@
 Without it, Python does the same work more slowly. ``HASYS_FASTPATH=off`` in the worker's environment disables it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

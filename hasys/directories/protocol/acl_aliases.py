@@ -4,8 +4,6 @@ These aliases are part of the states and digests that replicas exchange, because
 the ACL together with a missing alias. A replica never applies them, and takes a state with them to equal one without.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from struct import Struct
 

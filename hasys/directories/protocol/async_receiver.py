@@ -4,8 +4,6 @@ An asynchronous replica moves from one consistent state to the next. It spools a
 file. Applying the batch therefore needs no other node, and is repeated after a crash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -9,8 +9,6 @@ iteration also starts a checkpoint. The spool is then sent as fast as the WAN li
 once the checkpoint is durable on every in-sync replica.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import IntEnum
@@ -145,7 +143,7 @@ class AsyncSender:
             if self._recovery is not None:
                 try:
                     self._recovery.on_change(change)
-                except (ApplyError, OSError):  # The other replicas must still get the change.
+                except ApplyError, OSError:  # The other replicas must still get the change.
                     self._drop_dirty_set()
 
     def record_write(self, id: ObjectId, offset: int, size: int) -> None:

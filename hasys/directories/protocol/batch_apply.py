@@ -7,8 +7,6 @@ The operation is idempotent, so it can be restarted from the beginning after a c
 3. File data is written, and the sizes and times that the writes have changed are corrected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, islice

@@ -5,8 +5,6 @@ dirty set and emitted by the next pass. The last pass runs in a single iteration
 that moment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import islice

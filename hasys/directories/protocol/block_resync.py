@@ -4,8 +4,6 @@ Pages that are known to have changed are compared directly. Other ranges are com
 differs is divided until the differing pages are found.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ change. The map is only in memory, so it can afford to be exact. A resync uses i
 primary's changes have caused. Wherever the map knows nothing, the records apply in full.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -283,7 +281,7 @@ class ChangeMap:
     def _record_name_of(self, id: ObjectId) -> None:
         try:
             location = self._objects.location(id)
-        except (ApplyError, OSError):
+        except ApplyError, OSError:
             self._current.max_id = b""  # The change could be anywhere, so the segment describes no object any more.
         else:
             if location is not None:

@@ -1,7 +1,5 @@
 """The ordered stream in which the primary sends changes to all receivers."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from hasys.directories.protocol.change_map import ChangeMap

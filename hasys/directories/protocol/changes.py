@@ -5,8 +5,6 @@ never by paths, and keep their IDs when they are renamed. Names are bytes, as in
 according to the primary's clock.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TypeAlias
 

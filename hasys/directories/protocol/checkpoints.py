@@ -4,8 +4,6 @@ A checkpoint opens a new segment of the write-intent log at the same position in
 flushes all earlier changes to disk. Once that flush has completed on a replica, the checkpoint is *durable* there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from functools import partial

@@ -1,7 +1,5 @@
 """The state that the primary keeps for each connected replica."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Such a node may lose its network before its worker closes the connection. Its re
 while it still acknowledges writes, so that no write has to wait for a timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """Supply a resync with the names of its directories, in chunks whose entries are already in the cache."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ An asynchronous replica periodically receives the current state of everything in
 located until it has been sent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ A primary needs this if it started after the replica's last batch, and so has no
 names directories and extents. Every object that is newer than the common checkpoint is below a logged directory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from stat import S_ISDIR, S_ISREG
 

@@ -5,8 +5,6 @@ each entry, which costs far less than two listings. They read at no defined poin
 fingerprints prove something only for a name that has not changed since. The change map supplies the other names.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ operation fails, the callback is not invoked. The implementation calls :meth:`Pr
 :meth:`Receiver.on_failed` instead, because the failure ends the incarnation of the replica.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, TypeAlias

@@ -1,7 +1,5 @@
 """Determine which objects may be wrong on a replica that failed to apply a change."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.directories.protocol.changes import (

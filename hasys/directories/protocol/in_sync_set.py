@@ -1,7 +1,5 @@
 """The primary's view of the in-sync set, and its requests to change the set."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

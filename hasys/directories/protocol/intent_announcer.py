@@ -5,8 +5,6 @@ only until every receiver has its exact record in memory. Whichever replica surv
 extent that any replica has written. See :mod:`hasys.directories.protocol.provisional_records`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """An in-memory index of the newest write-intent log segment, so that most changes need no new record."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 
 from hasys.directories.protocol.changes import ROOT, ObjectId

@@ -5,8 +5,6 @@ An administrator may also have removed them on purpose, and the write-intent log
 therefore never gives the primary a bit back. It preserves the file that has the bit, and the administrator decides.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from stat import S_IMODE, S_ISGID, S_ISREG, S_ISUID
 

@@ -9,8 +9,6 @@ only to a resync carries the number of the preceding change.
 The order and the types of the fields define the wire format (see :mod:`hasys.directories.protocol.wire`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum, IntFlag

@@ -3,8 +3,6 @@
 A listing is exact for every name that does not change while it runs. The other names are looked up again at the end.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field

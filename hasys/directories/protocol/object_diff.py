@@ -1,7 +1,5 @@
 """Compare the states of an object on two replicas, and compute the changes that make them equal."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from hashlib import blake2b
 from stat import S_ISDIR, S_ISREG

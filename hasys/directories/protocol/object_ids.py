@@ -4,8 +4,6 @@ IDs are unique across all replicas, even after a split brain, and increase over 
 object is newer than a checkpoint. Such an object needs no record in that checkpoint's log segment.
 """
 
-from __future__ import annotations
-
 from hasys.directories.protocol.changes import ObjectId
 
 _NONCE_BYTES = 4

@@ -4,8 +4,6 @@ Only ranges from the write-intent log need this, because the log records whole e
 itself are already tracked as pages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.directories.protocol.changes import ObjectId

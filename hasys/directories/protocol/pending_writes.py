@@ -1,7 +1,5 @@
 """Track the application's writes and fsyncs until they may be acknowledged."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ replica that is being added, from the final checkpoint of its resync on. In writ
 those replicas, and other changes are answered early.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial

@@ -8,8 +8,6 @@ Earlier releases read a provisional record as "every extent from the first one o
 attributes". :mod:`hasys.directories.protocol.intent_announcer` is the primary's side.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from hashlib import blake2b

@@ -3,8 +3,6 @@
 Nothing that a thread has read is sent or compared. The event loop reads it again, in order with the changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import count

@@ -1,7 +1,5 @@
 """The secondary side of replication: a replica that follows a primary over one active connection at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 

@@ -5,8 +5,6 @@ later messages may depend on it. During a resync, the receiver reports the failu
 is missing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

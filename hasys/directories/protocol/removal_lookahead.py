@@ -3,8 +3,6 @@
 An extra record is always safe. It only makes a resync compare one more directory.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing, suppress

@@ -4,8 +4,6 @@ This module decides which replicas receive changes, which of them must acknowled
 or enters the in-sync set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

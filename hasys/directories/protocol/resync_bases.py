@@ -3,8 +3,6 @@
 See :mod:`hasys.directories.protocol.resync_journal`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hasys.directories.protocol.connected_replica_state import Peer

@@ -8,8 +8,6 @@ disk. It names the inode, because a replica can have two files with one ID durin
 The journal also lists the files that the resync has created, which need not be preserved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

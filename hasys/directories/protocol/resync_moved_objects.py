@@ -3,8 +3,6 @@
 The pass then visits them by their IDs. Leaving them to the next pass would never end if they are renamed in every pass.
 """
 
-from __future__ import annotations
-
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.storage_interfaces import ObjectStore
 

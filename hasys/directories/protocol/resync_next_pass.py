@@ -1,7 +1,5 @@
 """Collect the work for the next pass of a resync, and follow its objects while the application moves them."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Track the objects that a resync has located on both replicas, so that messages can refer to them by ID."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from collections.abc import Set as AbstractSet
 from contextlib import ExitStack, contextmanager

@@ -18,8 +18,6 @@ A preserved file is never written to. It is moved to the staging directory, and 
 new file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

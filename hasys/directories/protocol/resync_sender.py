@@ -5,8 +5,6 @@ in the meantime. Data is read and put into the stream in the same event loop ite
 changes that precede it. Whatever the other replica cannot apply yet is repeated in another pass.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -513,7 +511,7 @@ class ResyncSender:
                         parent = DirectoryScan(location.parent, path, False, False, DigestDepth.NONE)
                         for entry in self._objects.entries(parent.id, [location.name]):
                             sent += self._visit_moved_object(parent, entry)
-            except (ApplyError, OSError):
+            except ApplyError, OSError:
                 self._search_in_next_pass(id)
             if self._step == ListingStep.FILL:
                 self._moved.release(id)
@@ -714,7 +712,7 @@ class ResyncSender:
         self._read_ahead.snapshots.on_change(change)
         try:
             self._follow_names(change)
-        except (ApplyError, OSError):  # The change has been made, so it must still reach the replicas.
+        except ApplyError, OSError:  # The change has been made, so it must still reach the replicas.
             for id in filter(None, (change.id, change.replaced if type(change) is Renamed else b"")):
                 self._search_in_next_pass(id)
 

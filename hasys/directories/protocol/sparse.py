@@ -1,7 +1,5 @@
 """Preserve holes in files. A replica that stored them as zeros could need far more space than the primary."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.directories.protocol.changes import Allocated, ObjectId, Written

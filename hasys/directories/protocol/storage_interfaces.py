@@ -4,8 +4,6 @@
 calls come from one thread, and all callbacks run in that thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """The objects of a resyncing replica whose differences from the primary the write-intent log does not explain."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 

@@ -8,8 +8,6 @@ versions that it replaces. The log still explains all other differences.
 A directory has no extents, so ``first_extent`` tells the kinds of its records apart. Earlier releases ignore it.
 """
 
-from __future__ import annotations
-
 from hasys.directories.protocol.changes import ROOT, ObjectId
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS

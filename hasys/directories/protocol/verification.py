@@ -5,8 +5,6 @@ the order of their paths, so a path and an offset describe the progress on any r
 the part already verified is covered by the next verification.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import suppress

@@ -10,8 +10,6 @@ The primary sends the records of both sides to the replica that it resyncs. Both
 failover has reversed the roles.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from stat import S_ISREG

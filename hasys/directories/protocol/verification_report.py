@@ -1,7 +1,5 @@
 """Describe the findings of a verification for the administrator."""
 
-from __future__ import annotations
-
 from hasys.directories.protocol.verification import Verifier
 from hasys.model import compat
 from hasys.model.coded_messages import msg

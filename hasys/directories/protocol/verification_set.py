@@ -1,7 +1,5 @@
 """The unfinished verifications of one primary: when they run, how fast they read, and where they resume."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from math import inf

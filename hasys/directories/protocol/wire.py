@@ -7,8 +7,6 @@ File data, which is nearly all of the traffic, is not copied during encoding or 
 The native fast path looks up ``LARGEST``, ``Malformed`` and ``unpack`` by name.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields, is_dataclass

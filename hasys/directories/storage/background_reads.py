@@ -1,7 +1,5 @@
 """The reads that threads perform for a resync or a verification, ahead of the event loop."""
 
-from __future__ import annotations
-
 import heapq
 import os
 import stat as modes

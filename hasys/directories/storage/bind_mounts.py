@@ -5,8 +5,6 @@ With mount_setattr(2), the flags are set on a detached mount. Without it, they a
 which the kernel discards even if this process is killed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

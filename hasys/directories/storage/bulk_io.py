@@ -5,8 +5,6 @@ ID. No state is kept for a file afterwards. The next sync of the whole file syst
 Linux also reports errors for files that were closed long ago.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat as modes

@@ -3,8 +3,6 @@
 Every function reads ``/proc`` and may block.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ later than the stored time was changed by another program. The attribute is not 
 order, so after a power loss the attribute is as recent as the ctimes that survived.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -3,8 +3,6 @@
 Only the kernel's statistics are read, so a hung disk blocks no caller.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
@@ -40,7 +38,7 @@ def read_statistics(device: str) -> DiskStatistics | None:
     """Return the counters of the device ``major:minor``, or None if it has none."""
     try:
         fields = [int(field) for field in (_BLOCK_DEVICES / device / "stat").read_text("ascii").split()]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     completed = sum(fields[index] for index in _COMPLETED_FIELDS if index < len(fields))
     return DiskStatistics(completed, fields[_IN_FLIGHT_FIELD], fields[_QUEUE_TIME_FIELD] / 1000)

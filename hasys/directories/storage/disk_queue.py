@@ -4,8 +4,6 @@ The kernel's write-back throttling (wbt) judges a disk by the latency of its rea
 background write-back queue seconds of work. A few slow reads make it shorten the queue, at the same throughput.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import threading

@@ -4,8 +4,6 @@ While a database writes back gigabytes, an fsync may take seconds, but the disk 
 has outstanding requests and completes none blocks the application until an administrator intervenes.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """Hold a resync back until the writes that it takes out of service are recorded, and the cluster shows them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.config.state.divergences import WAITING_FOR_REPORT, Divergence

@@ -5,8 +5,6 @@ return with the ID of its replacement. So may a copy that gets the inode number 
 take the two objects for one.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

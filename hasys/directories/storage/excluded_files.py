@@ -3,8 +3,6 @@
 Such files exist only on this node, so replication never deletes them. They move to the quarantine.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

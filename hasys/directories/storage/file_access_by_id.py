@@ -1,7 +1,5 @@
 """The on-disk implementation of the object store, which addresses the files of one directory by ID."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat as modes

@@ -4,8 +4,6 @@ Each of these events can lose changes that were made but not synced. The state i
 a directory that a reboot clears, because the replica's own disk may be what has failed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 from collections.abc import Collection, Mapping
@@ -91,7 +89,7 @@ class IncarnationTracker:
     def _read_state(self) -> _IncarnationState:
         try:
             state: _IncarnationState = dataclass_json.decode(_IncarnationState, self._file.read_bytes())
-        except (FileNotFoundError, dataclass_json.DecodeError):
+        except FileNotFoundError, dataclass_json.DecodeError:
             return _IncarnationState()
         return state
 

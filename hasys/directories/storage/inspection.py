@@ -3,8 +3,6 @@
 These *suspects* either have a ctime that another program may have caused, or were excluded until now.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -4,8 +4,6 @@ The file is a Python literal, followed by its checksum as a comment, which earli
 layout, the next worker compares all files.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 from collections.abc import Mapping
@@ -41,7 +39,7 @@ def read_layout(file: Path) -> Layout | None:
         if content not in (literal, _with_checksum(literal)) or not literal.endswith(b"]"):
             return None
         return {name: DirectoryLayout(*rest) for name, *rest in ast.literal_eval(literal.decode())}
-    except (FileNotFoundError, SyntaxError, TypeError, ValueError):
+    except FileNotFoundError, SyntaxError, TypeError, ValueError:
         return None
 
 

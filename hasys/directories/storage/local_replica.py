@@ -1,7 +1,5 @@
 """Open a group's replica for exclusive use by one worker: its directories, metadata, log and incarnation."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -7,8 +7,6 @@ metadata back. Earlier releases read and write only the first copy.
 The process that holds the lock on the file is the only one that may access the replica.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Callable
@@ -128,7 +126,7 @@ def read_stored_metadata(metadata_dir: Path, min_serial: int) -> ReplicaMetadata
     """Return the metadata of a stopped replica, or None if it is missing, damaged or outdated. Raises ``OSError``."""
     try:
         return _parse((metadata_dir / _NAME).read_bytes(), min_serial).metadata
-    except (FileNotFoundError, dataclass_json.DecodeError):
+    except FileNotFoundError, dataclass_json.DecodeError:
         return None
 
 

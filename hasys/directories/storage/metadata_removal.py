@@ -4,8 +4,6 @@ Nothing hides them any more, and they can disturb the service. MariaDB, for exam
 database, and then fails to dump all databases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

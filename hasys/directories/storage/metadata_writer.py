@@ -1,7 +1,5 @@
 """Write a replica's own files durably, one job at a time and in the order of submission."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

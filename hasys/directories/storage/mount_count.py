@@ -3,8 +3,6 @@
 Only ext4 and its predecessors keep this count.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from contextlib import ExitStack, suppress

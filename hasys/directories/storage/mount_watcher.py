@@ -1,7 +1,5 @@
 """Detect every change to the machine's mount table as soon as it happens."""
 
-from __future__ import annotations
-
 import os
 import select
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Every write, creation, deletion, rename and change of attributes sets the ctime 
 program can choose a ctime. The inspection compares each ctime with the watermark; it reads no file contents.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 

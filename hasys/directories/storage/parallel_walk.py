@@ -3,8 +3,6 @@
 The walk uses descriptors and no recursion, because a tree can be deeper than any path or stack allows.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from array import array

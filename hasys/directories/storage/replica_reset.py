@@ -4,8 +4,6 @@ The files themselves stay in place. The resync replaces each one that differs fr
 version, so a rebuild needs space only for the differences.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Register the backup directories that resyncs have created in the node's quarantine index."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Collection, Mapping

@@ -5,8 +5,6 @@ their original paths back below a backup directory, because users look for a fil
 ``orders/invoice.pdf``.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

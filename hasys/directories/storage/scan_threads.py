@@ -1,7 +1,5 @@
 """The threads that scan a replica before it is used. Several requests at once keep a disk busy."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable, Iterable

@@ -6,8 +6,6 @@ becomes the primary. Layers are mounted only over offered directories, under a l
 worker of an earlier version, which would mistake a layer for the replica, makes no offer.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import filecmp

@@ -4,8 +4,6 @@ ext4 and XFS have one journal, which they commit in order. An fsync of each writ
 every earlier change durable, including names and attributes. syncfs(2) would also write the data of all other programs.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -7,8 +7,6 @@ A number is stored only after its write is durable, so no crash can leave it too
 which is why it may lag by a second.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

@@ -4,8 +4,6 @@ A resync preserves a name or a whole directory by renaming it, although its file
 Such a file would change with every later write, and its link count would be higher than on the other replicas.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -5,8 +5,6 @@ the view missing, or is the first of a boot, inspects the replica before it repo
 does not, so neither a failover nor a restart of hasys waits for an inspection.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress

@@ -4,8 +4,6 @@ Each chunk has a checksum, which is verified before any of its messages is used.
 second file, because earlier releases expect nothing but messages in the first.
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_right
 from collections import deque

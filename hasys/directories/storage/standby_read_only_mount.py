@@ -6,8 +6,6 @@ directory past the view. While dpkg runs, a scratch layer covers the view
 (:mod:`hasys.directories.storage.scratch_layers`).
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

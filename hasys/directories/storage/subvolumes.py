@@ -3,8 +3,6 @@
 A subvolume has inode numbers of its own, so the worker cannot serve it, and the mount table does not show it.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os
@@ -25,7 +23,7 @@ def find_subvolume(path: str) -> str | None:
             argument = bytearray(_REFERENCE.pack(parent_inode, subvolume).ljust(_ARGUMENT_BYTES, b"\0"))
             try:
                 fcntl.ioctl(fd, _INO_LOOKUP_USER, argument)
-            except (PermissionError, FileNotFoundError):  # It is elsewhere in the same subvolume, or was just deleted.
+            except PermissionError, FileNotFoundError:  # It is elsewhere in the same subvolume, or was just deleted.
                 continue
             parent, name = (bytes(argument[offset:]).partition(b"\0")[0] for offset in (_PATH_OFFSET, _NAME_OFFSET))
             return os.path.join(path, os.fsdecode(parent + name))

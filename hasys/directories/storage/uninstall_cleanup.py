@@ -4,8 +4,6 @@ Workers and their mounts outlive a stop of the node on purpose, because they pro
 program would be left to take them away.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path

@@ -5,8 +5,6 @@ The frame's number is 0 as long as the verification that follows an upgrade from
 Losing an update merely repeats some work, so errors are ignored.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from dataclasses import replace

@@ -4,8 +4,6 @@ A resync preserves only the files that differ. The service later changes the oth
 back into service. The helper process of ``hasys data restore`` makes the copy.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -7,8 +7,6 @@ bad entry before the end of a complete write is damage, and such a log proves no
 The file is preallocated, so that a sync writes few blocks and needs no new ones on a full disk.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Sequence

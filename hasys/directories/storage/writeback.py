@@ -1,7 +1,5 @@
 """Flush written files to disk without missing a write-back error, and give them the primary's modification times."""
 
-from __future__ import annotations
-
 import os
 from collections import deque
 from collections.abc import Callable

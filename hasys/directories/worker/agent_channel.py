@@ -3,8 +3,6 @@
 :mod:`hasys.directories.control_protocol` defines the messages.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import socket
@@ -105,7 +103,7 @@ class AgentChannel:
             messages = self._decoder.feed(data) if data else None
         except BlockingIOError:
             return
-        except (OSError, DecodeError):
+        except OSError, DecodeError:
             messages = None
         if messages is None:
             self._disconnect()

@@ -1,7 +1,5 @@
 """The worker's end of the connections from clone processes: it tells them what has changed, and freezes the replica."""
 
-from __future__ import annotations
-
 import json
 import select
 import socket

@@ -6,8 +6,6 @@ primary in a file for the next worker, and exits. Only that worker uses the file
 becomes the primary, so every start of the group uses the exclusions in the manifest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -47,7 +45,7 @@ def take_overrides(run_dir: Path, group: str) -> ExclusionsByDirectory:
         content = file.read_bytes()
         file.unlink()
         exclusions: ExclusionsByDirectory = dataclass_json.decode(ExclusionsByDirectory, content)
-    except (OSError, dataclass_json.DecodeError):
+    except OSError, dataclass_json.DecodeError:
         return {}
     return exclusions
 

@@ -1,7 +1,5 @@
 """Tell the files that a node had before it became a replica from those that may hold acknowledged writes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

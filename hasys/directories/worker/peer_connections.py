@@ -5,8 +5,6 @@ after that is TLS. The messages of one event loop iteration are sent together at
 check :meth:`TlsLink.backlog`.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

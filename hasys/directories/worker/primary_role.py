@@ -1,7 +1,5 @@
 """The worker's primary role: mount the group's directories and replicate them to every other node."""
 
-from __future__ import annotations
-
 import errno
 import os
 import time

@@ -4,8 +4,6 @@ A worker starts as a receiver and may be told once to become the primary. It exi
 no process serves two incarnations. If the agent dies, the worker continues in its current role.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time

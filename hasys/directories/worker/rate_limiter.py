@@ -5,8 +5,6 @@ dropped. The sender therefore watches its own round-trip time. A time well above
 sender stays below the delivery rate until that queue has drained.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 

@@ -1,7 +1,5 @@
 """The work that a receiver does outside the ordered processing of its messages."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor

@@ -4,8 +4,6 @@ If the group fails over, these objects exist only on this node, and its next res
 run directory, so it survives a fence or a crash of the worker. A reboot may lose unsynced files, as on any disk.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

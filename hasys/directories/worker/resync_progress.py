@@ -1,7 +1,5 @@
 """Estimate the progress of a resync: the remaining bytes and files, the rate, and the time without progress."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress

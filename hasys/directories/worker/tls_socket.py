@@ -1,7 +1,5 @@
 """Mutual TLS over a socket with few system calls. An ``ssl`` socket needs one or two for every 16 KiB."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

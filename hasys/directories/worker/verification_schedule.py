@@ -1,7 +1,5 @@
 """Start a primary's regular verifications, apply their hours and rate limit, and save and report their progress."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import replace

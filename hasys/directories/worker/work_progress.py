@@ -1,7 +1,5 @@
 """Decide whether long work on a replica, for which a stop or a promotion may be waiting, makes progress."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.directories.protocol.pending_writes import MAX_BUSY_DISK_WAIT_SECONDS

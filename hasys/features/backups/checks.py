@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that this node can read each backup repository, and whether it could delete it."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 from collections.abc import Iterator, Mapping

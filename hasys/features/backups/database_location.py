@@ -1,7 +1,5 @@
 """Where pgBackRest keeps the backups of a database that uses the repository of its group."""
 
-from __future__ import annotations
-
 from hasys.model.backup_setup import DATABASE_SUBDIRECTORY
 from hasys.util.backup_secrets import database_config, is_database_config
 from hasys.v1 import objects_pb2 as pb

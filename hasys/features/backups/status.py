@@ -1,7 +1,5 @@
 """The notes about the backups and the restore of a group in its status."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.api.schema.prose_fields import get_prose

@@ -1,7 +1,5 @@
 """The ``hasys doctor drill`` command, which tests whether a group would start on another node."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Run a drill, which tests whether groups would start on another node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress

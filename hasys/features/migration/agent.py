@@ -1,7 +1,5 @@
 """Pause, stop, start or resume another product when :mod:`hasys.reconciler.host.adoption_steps` says so."""
 
-from __future__ import annotations
-
 from hasys.api.schema.adoption_records import Step
 from hasys.features.migration.adoption.registry import load_product
 from hasys.model.adoption import AdoptionPhase

@@ -1,7 +1,5 @@
 """Begin and follow the adoption of a running service, or its reversal. The agents do the work."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING

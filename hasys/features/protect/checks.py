@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that the applications on this node have no setting that voids the guarantee."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

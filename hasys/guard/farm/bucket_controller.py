@@ -3,8 +3,6 @@
 If buckets cannot be closed, a ``Revoke`` is returned so that the instance is fenced, which blocks its whole address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hasys.guard.address_filter import FilterError

@@ -3,8 +3,6 @@
 The original settings are saved in a file in the run directory and restored when the last farm leaves the interface.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import socket
@@ -153,7 +151,7 @@ class FarmInterfaces:
 def _with_ipv6_setting(interface: str, settings: Mapping[int, int]) -> Mapping[int, int]:
     try:
         return {**settings, 0: int(Path(IPV6_SETTING_PATH.format(interface)).read_text())}
-    except (OSError, ValueError):  # the kernel has no IPv6
+    except OSError, ValueError:  # the kernel has no IPv6
         return settings
 
 
@@ -166,5 +164,5 @@ def _load_saved_settings(path: Path) -> dict[str, _FarmInterface]:
             )
             for interface, c in json.loads(path.read_bytes()).items()
         }
-    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+    except OSError, ValueError, LookupError, TypeError, AttributeError:
         return {}

@@ -1,7 +1,5 @@
 """The nftables implementation of :class:`hasys.guard.farm.packet_filter_base.FarmFilter`."""
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping

@@ -1,7 +1,5 @@
 """The interface of the kernel packet filter that decides which clients of a farm's address this node serves."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Protocol
 

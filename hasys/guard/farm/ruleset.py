@@ -14,8 +14,6 @@ handles frames to and from the other nodes, before and after the address filter
 (:mod:`hasys.guard.address_filter_ruleset`).
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -5,8 +5,6 @@ fails with EBUSY, regardless of the mount namespace of the file system, and even
 (``umount -l``).
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

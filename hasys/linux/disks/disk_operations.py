@@ -1,7 +1,5 @@
 """The Linux implementation of :class:`hasys.linux.disks.forced_unmount.DiskOperations` for one disk."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

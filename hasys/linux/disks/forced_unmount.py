@@ -3,8 +3,6 @@
 These steps block, so they run in a separate process: either a fork of the guard or a program that the agent starts.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from enum import Enum

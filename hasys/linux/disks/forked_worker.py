@@ -4,8 +4,6 @@ A process that hangs in the kernel cannot be killed, so it is left there. The ch
 so that a restarted guard finds its ports free, and it exits when its parent is gone.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """Find the LUNs below a block device and the paths to them. This reads only sysfs, so it never waits for a disk."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

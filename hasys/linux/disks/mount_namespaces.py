@@ -3,8 +3,6 @@
 Entering a namespace (setns(2)) temporarily affects the whole process, so only single-threaded processes may do it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 from collections.abc import Callable, Iterator, Mapping

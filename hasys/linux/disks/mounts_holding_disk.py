@@ -1,7 +1,5 @@
 """Determine which mounts in a mount table keep a disk in use. This module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 
 from hasys.model.mount_table import Mount

@@ -4,8 +4,6 @@ Each holder is described in one line, with the command that removes it. The info
 lists, which a hung disk cannot block.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

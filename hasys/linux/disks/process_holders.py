@@ -5,8 +5,6 @@ directory of a file system that is mounted below the disk. The kernel answers fr
 for a hung mount. Process 1, this process and its ancestors are reported but never killed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import re
@@ -90,7 +88,7 @@ def find_mmap_holders(criteria: HolderCriteria) -> list[HolderProcess]:
                 _file_matches_criteria(file, criteria) for file in _mapped_files(entry, criteria.devices)
             ):
                 holders.append(_read_process(int(entry.name)))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # the process has exited
     return holders
 
@@ -137,7 +135,7 @@ def kill(process: HolderProcess, criteria: HolderCriteria | None) -> None:
             _read_process(process.pid) if criteria is None else _match_process(process.pid, criteria)
         ) == process:  # checked after opening the pidfd, so the pidfd refers to this process
             syscalls.pidfd_send_signal(pidfd, signal.SIGKILL)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return
     finally:
         os.close(pidfd)
@@ -176,7 +174,7 @@ def _match_process(pid: int, criteria: HolderCriteria) -> HolderProcess | None:
     try:
         if _is_in_namespace(pid, criteria) or any(_file_matches_criteria(file, criteria) for file in open_files(pid)):
             return _read_process(pid)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None  # the process has exited
     return None
 

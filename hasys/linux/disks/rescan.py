@@ -7,8 +7,6 @@ This is a program because a hung disk blocks it: ``python -m hasys.linux.disks.r
 bytes, and exits with status 0 if the size has changed.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import subprocess

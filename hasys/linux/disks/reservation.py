@@ -8,8 +8,6 @@ This is a program because a hung disk blocks it: ``python -m hasys.linux.disks.r
 the printed :class:`Reply` are JSON.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import json

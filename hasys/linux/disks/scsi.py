@@ -4,8 +4,6 @@ The ``IOC_PR_*`` calls of the kernel cannot read keys before Linux 6.5, and on a
 one path is down. Every call here can block on a hung disk.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl
@@ -94,7 +92,7 @@ class ScsiPath:
         # The last registration decides for the whole LUN whether its keys outlast a power loss of the storage.
         try:
             self._write(action, key, new_key, persists=True)
-        except (Rejected, Unsupported):
+        except Rejected, Unsupported:
             self._write(action, key, new_key)
 
     def _read(self, action: int) -> bytes:

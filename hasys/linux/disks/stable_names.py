@@ -1,7 +1,5 @@
 """Find the stable name of a disk, and define the area that identifies an empty disk."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.linux.disks.device import number_of

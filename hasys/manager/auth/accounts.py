@@ -1,7 +1,5 @@
 """User accounts of the manager: names, passwords, one-time login links and the audit log."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import secrets
@@ -271,7 +269,7 @@ class AccountStore:
     def _verify_password(self, hashed: str, password: str) -> bool:
         try:
             return self._hasher.verify(hashed, normalize_password(password)[:MAX_PASSWORD_LENGTH])
-        except (VerificationError, InvalidHashError):
+        except VerificationError, InvalidHashError:
             return False
 
     async def _hash_password(self, password: str) -> str:

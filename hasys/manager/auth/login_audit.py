@@ -1,7 +1,5 @@
 """Record logins in the audit log. Anyone can cause a failed login, so the number of those entries is limited."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Create login links and reset second factors from the command line. The manager does not have to be running."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

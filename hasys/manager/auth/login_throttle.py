@@ -1,7 +1,5 @@
 """Throttle failed logins with exponential backoff. The module does no I/O, and the caller provides the clock."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hasys.api.schema.errors import Denied

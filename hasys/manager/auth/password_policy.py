@@ -4,8 +4,6 @@ As NIST SP 800-63B recommends, the rules refuse what an attacker tries first, an
 classes. Many audits still ask for those, so an administrator can add them.
 """
 
-from __future__ import annotations
-
 import re
 import string
 import unicodedata

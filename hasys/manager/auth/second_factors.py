@@ -1,7 +1,5 @@
 """The second factor of users: a TOTP key for an authenticator app, and recovery codes in case that app is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

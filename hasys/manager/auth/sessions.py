@@ -1,7 +1,5 @@
 """Login sessions. A session ends when it has been idle for too long, when it expires, or when it is revoked."""
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Time-based one-time passwords (RFC 6238) with the parameters that every authenticator app supports."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import secrets

@@ -1,7 +1,5 @@
 """Build and test the email contact of ``hasys manager alerts``."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import sys

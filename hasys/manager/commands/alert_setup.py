@@ -1,7 +1,5 @@
 """The work of ``hasys manager alerts``: a web manager on this server, and fallback notifiers on the others."""
 
-from __future__ import annotations
-
 import os
 import socket
 import tempfile

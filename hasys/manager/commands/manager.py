@@ -1,7 +1,5 @@
 """The ``hasys manager`` commands, which run and administer the web manager on any machine."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

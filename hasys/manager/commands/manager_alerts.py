@@ -1,7 +1,5 @@
 """The ``hasys manager alerts`` command."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The ``hasys manager invite``, ``ceiling``, ``list``, ``revoke`` and ``join`` commands, which enroll web managers."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The ``hasys manager`` commands that install the systemd service and restore a user's access."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Enroll a web manager that runs on a node in that node's own cluster, without a token."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The ``hasys manager protect`` and ``unprotect`` commands."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The programs of the service hasys-manager-standby, which runs on each node of a protected web manager."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """``hasys manager notifier``: fallback notifiers, which send the alerts while the web manager cannot."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The manager's database: a SQLite file in the data directory, or an external PostgreSQL server."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sqlite3

@@ -5,8 +5,6 @@ which changes in the same transaction as they do. A record beside the database f
 a database with a lower one was removed or replaced. See docs/development/decisions/0105-damaged-files.md.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

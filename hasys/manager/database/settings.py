@@ -1,7 +1,5 @@
 """Read and write the named values in the table of settings."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 
 from hasys.manager.database.tables import SETTINGS

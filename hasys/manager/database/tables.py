@@ -4,8 +4,6 @@ Times are seconds since 1970 unless a comment gives another unit. Link tokens an
 SHA-256 digests. The SQL names are a stored format, so some differ from the names of the constants.
 """
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 
 METADATA = sa.MetaData()

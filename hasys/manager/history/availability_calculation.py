@@ -3,8 +3,6 @@
 The module does no I/O. Times are microseconds since 1970.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 

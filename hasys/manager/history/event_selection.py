@@ -4,8 +4,6 @@ The store detects lost events by their sequence numbers, and availability is unk
 remembers the numbers of the events that it has omitted on purpose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import sqlalchemy as sa

@@ -9,8 +9,6 @@ An event that a node reports without a leader gets such a name too, which follow
 only its sequence number is noted, so that the history keeps what users have seen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """Export events and tables. Text from users and programs is never interpreted as a spreadsheet formula."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """Build and interpret the timelines of group moves from stored events. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.api.schema.failover_timeline import (

@@ -1,7 +1,5 @@
 """Reconstruct the moves and interruptions of groups from the stored events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ encloses that time in ``GroupInterrupted`` and ``GroupRestored``. It does the sa
 synchronous standby, when the phase stays Running.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from hasys.api.schema.failover_timeline import SERVING_REASONS

@@ -4,8 +4,6 @@ The events of the cluster can still disprove an outage, so it is recorded only s
 microseconds since 1970.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Store the node metrics of the last few days, so that users can see a machine's load at the time of an event."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """Convert moves and availability records to the protobuf messages of the manager's API."""
 
-from __future__ import annotations
-
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 

@@ -3,8 +3,6 @@
 A failed write loses nothing. The cluster still has the events, so the recorder fetches them again later.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import deque

@@ -1,7 +1,5 @@
 """The retention period of the event history."""
 
-from __future__ import annotations
-
 from hasys.manager.database import Database
 from hasys.manager.database.settings import read_setting, write_setting
 from hasys.model.coded_messages import msg

@@ -4,8 +4,6 @@ This module alone defines the tokenization. The SQLite and PostgreSQL indexes re
 literally. A change to the tokenization needs a migration that rebuilds the index.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import unicodedata

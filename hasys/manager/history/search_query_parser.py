@@ -1,7 +1,5 @@
 """Parse the search syntax for events, which consists of plain words and ``field:value`` filters."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

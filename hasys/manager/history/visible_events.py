@@ -4,8 +4,6 @@ The index holds the words of the unfiltered events. A search that relied on it a
 by letter, so the events that the filter can change are matched again after filtering.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

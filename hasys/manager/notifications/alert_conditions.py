@@ -4,8 +4,6 @@ The comparison is level-based. It needs no event from the cluster, and it gives 
 manager, because the open alerts are stored.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A business group exists only in the labels of its groups, which anyone can chang
 is down. The manager therefore stores the labels that it saw last, and recognizes a new name by the members.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections import Counter

@@ -1,7 +1,5 @@
 """Validate contacts and protect their secrets. A secret leaves the manager only for the server that it belongs to."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterable, Iterator
@@ -242,7 +240,7 @@ def _is_mail_address(text: str) -> bool:
         return False
     try:
         return bool(Address(parsed[0][0], addr_spec=parsed[0][1]).domain)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return False
 
 

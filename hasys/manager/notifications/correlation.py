@@ -4,8 +4,6 @@ A warning is *expected* if planned work or an alerted fault explains it, and the
 is only deferred: it is alerted as soon as it outlasts its explanation. Only the reasons listed here can be expected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from hasys.api.schema.prose_fields import get_prose, set_prose

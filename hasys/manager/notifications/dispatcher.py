@@ -1,7 +1,5 @@
 """The notification loop. Each pass determines which messages are due, persists that state, and then sends them."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

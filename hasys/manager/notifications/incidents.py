@@ -5,8 +5,6 @@ arrive. Later events form a new incident, which is throttled only if it repeats 
 throttled. An outage that the manager observes itself, and its end, are sent without delay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from copy import deepcopy
 from dataclasses import dataclass, field

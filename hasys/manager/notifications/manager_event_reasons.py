@@ -1,7 +1,5 @@
 """The reasons of the events that the manager creates from what it observes. A cluster never records them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.model.coded_messages import msg

@@ -3,8 +3,6 @@
 The subject is short enough for a phone. The body gives the cause, then the recommended action, then the events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The queue of undelivered notifications, and the decision which of them can be sent. The caller passes the time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Track the work on a group or node during which some warnings are to be expected. The caller passes the time."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from hasys.manager.notifications.manager_event_reasons import CLUSTER_REACHABLE, GROUP_RECOVERED, MAJORITY_RESTORED

@@ -1,7 +1,5 @@
 """The recommended action for each event."""
 
-from __future__ import annotations
-
 from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.notifications import manager_event_reasons
 from hasys.model.event_catalog import CATALOG, Severity, format_advice

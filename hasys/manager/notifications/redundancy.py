@@ -1,7 +1,5 @@
 """Decide whether a group is protected well enough for an all-clear."""
 
-from __future__ import annotations
-
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.outages.tracker import is_serving
 from hasys.model.coded_messages import concat, msg

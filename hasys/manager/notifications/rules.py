@@ -3,8 +3,6 @@
 The caller passes the time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.manager.notifications import manager_event_reasons

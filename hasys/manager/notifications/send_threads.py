@@ -1,7 +1,5 @@
 """Run each delivery in its own daemon thread, so that a hanging server delays neither other messages nor shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable

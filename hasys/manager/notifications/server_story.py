@@ -1,7 +1,5 @@
 """Tell the loss or the return of a server, and what it means for the groups, in the words of ``hasys status``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 

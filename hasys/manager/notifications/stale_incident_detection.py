@@ -1,7 +1,5 @@
 """Detect a queued incident whose headline is no longer true when its message is finally sent."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.manager.cluster_registry import WatchedCluster

@@ -1,7 +1,5 @@
 """The state of the notification system: settings, open incidents and the outbox, in memory and in the database."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Callable, Iterable, Mapping

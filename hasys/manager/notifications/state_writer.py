@@ -1,7 +1,5 @@
 """Buffer changed rows and write them in one transaction. Rows that cannot be written stay buffered."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The connections of a notifier: HTTPS to its manager, and a one-line protocol over TCP between notifiers."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import secrets
@@ -84,7 +82,7 @@ async def query_peer(address: str, port: int, key: str) -> pb.SenderState | None
             with closing(writer):
                 writer.write(f"{nonce}\n".encode())
                 reply = unseal(key, (await reader.readline()).strip(), pb.SyncResponse)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return reply.state if reply is not None and reply.reply_to == nonce else None
 

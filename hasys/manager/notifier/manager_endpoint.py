@@ -1,7 +1,5 @@
 """The manager's side of the protocol. It sends each notifier its cluster's settings and the manager's own state."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Iterable

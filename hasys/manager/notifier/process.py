@@ -1,7 +1,5 @@
 """The process ``hasys manager notifier run``, and the directory in which it keeps its state."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil
@@ -103,7 +101,7 @@ def read_invitation(directory: Path) -> Invitation:
                 "no notifier is set up here; run 'hasys manager notifier join' first, or specify --data",
             )
         ) from None
-    except (Refused, UnicodeError):
+    except Refused, UnicodeError:
         raise Refused(
             msg(
                 "fallback_notifier.token_damaged",

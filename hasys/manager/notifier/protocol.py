@@ -4,8 +4,6 @@ Messages are encrypted and authenticated with a shared key, and each response re
 not depend on TLS, so the manager's certificate can be replaced, or a reverse proxy added, without breaking the alerts.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac
@@ -58,7 +56,7 @@ def parse_token(token: str) -> Invitation:
         # the cluster ID names a directory
         if DNS_LABEL.fullmatch(invitation.name) and DNS_LABEL.fullmatch(invitation.cluster):
             return invitation
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         pass
     raise Refused(
         msg(
@@ -100,5 +98,5 @@ def unseal(key: str, content: bytes, message_type: type[_Message], max_age: int 
     """Return the message, or None if it was not sealed with this key, or not in the last ``max_age`` seconds."""
     try:
         return message_type.FromString(Fernet(key).decrypt(content, max_age))
-    except (InvalidToken, DecodeError):
+    except InvalidToken, DecodeError:
         return None

@@ -1,7 +1,5 @@
 """The notifiers that a manager has invited: one file for each, so that the command line can add them at any time."""
 
-from __future__ import annotations
-
 import base64
 import fnmatch
 import hashlib

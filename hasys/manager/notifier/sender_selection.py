@@ -5,8 +5,6 @@ notifier with an earlier name, has shown that it is working and has nothing left
 involved. Senders that cannot reach each other both send.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ The stream comes from one server. Without a majority, each member knows only the
 node, so all members must be queried.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Store the periods that the outage trackers observe, and the checkpoints from which the trackers resume."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress

@@ -13,8 +13,6 @@ back and proves otherwise. There are two proofs:
   stored as provisional and :mod:`hasys.manager.history.outage_correction` applies this proof.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import asdict, dataclass, field

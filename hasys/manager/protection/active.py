@@ -1,7 +1,5 @@
 """The manager that runs in its group, at the virtual IP."""
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

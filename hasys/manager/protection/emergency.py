@@ -4,8 +4,6 @@ It holds no lease, so several can run at once, and the snapshot is deleted after
 to the manager's own data. Calls to the clusters, including tasks, work as usual.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

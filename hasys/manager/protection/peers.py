@@ -3,8 +3,6 @@
 Certificates are not verified, because the user's certificate may name none of these addresses. No secret is sent.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import socket
@@ -37,7 +35,7 @@ def call(address: str, port: int, method: str, **request: str) -> dict[str, Any]
             client.request("POST", f"/api/hasys.manager.v1.{method}", json.dumps(request), headers)
             response = client.getresponse()
             body = json.loads(response.read(65536)) if response.status == 200 else None
-    except (OSError, HTTPException, ValueError):
+    except OSError, HTTPException, ValueError:
         return None
     return body if isinstance(body, dict) else None
 

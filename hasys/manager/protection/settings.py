@@ -1,7 +1,5 @@
 """Read the settings that ``hasys manager protect`` has stored on this node."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The copy is made by root before each start of that service, because the service'
 directories belong to unprivileged users, so no symbolic link in them is followed.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

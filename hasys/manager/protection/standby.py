@@ -3,8 +3,6 @@
 The process ends whenever it needs a new snapshot. systemd then takes one and starts the service again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

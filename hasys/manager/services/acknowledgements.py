@@ -1,7 +1,5 @@
 """The ``Acknowledgements`` service, with which users acknowledge events and the problems of groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.api.schema.errors import Denied

@@ -1,7 +1,5 @@
 """The ``Clusters`` service, which lists, adds and removes the clusters that this manager watches."""
 
-from __future__ import annotations
-
 from hasys.api.join.token import find_token
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry

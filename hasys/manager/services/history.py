@@ -1,7 +1,5 @@
 """The ``Past`` service: event search and export, moves, availability reports and the retention setting."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The ``Door`` service for login and logout, and the ``Own`` service for a user's own account."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import math

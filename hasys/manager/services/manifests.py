@@ -1,7 +1,5 @@
 """The ``Manifests`` service, which converts between text and objects with the same code as the command line."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The ``Modules`` service, which lists the parameters of modules and generates manifests from the answers."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Mapping

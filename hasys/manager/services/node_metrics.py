@@ -1,7 +1,5 @@
 """The ``Figures`` service, which returns node metrics together with the moves and interruptions of the same time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """The ``Notifications`` service: contacts, rules, deliveries and silences."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial

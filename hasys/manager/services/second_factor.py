@@ -1,7 +1,5 @@
 """The ``SecondFactor`` service, with which users set up two-factor authentication and administrators manage it."""
 
-from __future__ import annotations
-
 from hasys.manager.auth import totp
 from hasys.manager.auth.accounts import AccountStore, SecondFactorPolicy
 from hasys.manager.auth.second_factors import SecondFactorStore

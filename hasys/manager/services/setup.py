@@ -1,7 +1,5 @@
 """The ``Setup`` service, through which ``hasys manager alerts`` changes a running manager."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

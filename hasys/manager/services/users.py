@@ -1,7 +1,5 @@
 """The ``People`` service, with which manager administrators manage user accounts and read the audit log."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import Counter

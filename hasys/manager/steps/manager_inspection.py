@@ -1,7 +1,5 @@
 """Inspect the web manager that runs on this machine, in order to protect it."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from itertools import pairwise

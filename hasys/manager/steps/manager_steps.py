@@ -1,7 +1,5 @@
 """The steps of ``hasys manager protect`` and ``hasys manager unprotect`` that run on each node. All can be repeated."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

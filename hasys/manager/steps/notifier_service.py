@@ -1,7 +1,5 @@
 """Install, test and remove the fallback notifier of this node. Each step can be repeated."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

@@ -4,8 +4,6 @@
 new CA's key. Each ``retired-*.pem`` is a former CA with its key, which only a member that was absent still trusts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path

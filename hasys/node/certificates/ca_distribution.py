@@ -4,8 +4,6 @@ The key travels over a direct TLS connection between an administrator's certific
 through another member or the store's log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import tempfile

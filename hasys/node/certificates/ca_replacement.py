@@ -1,7 +1,5 @@
 """Replace the CA of a running cluster. See docs/development/decisions/0079-certificate-renewal.md."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The argument is the path of node.yaml. The request is on the standard input, and the reply on the standard output.
 """
 
-from __future__ import annotations
-
 import sys
 
 from hasys.api.join.certificate_channel import ClientRenewal, Contact, HelperRequest, Reply

@@ -1,7 +1,5 @@
 """The signing side of a renewal: decide what a member or a client gets, and deliver it."""
 
-from __future__ import annotations
-
 import datetime
 import ssl
 import tempfile

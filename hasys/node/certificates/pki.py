@@ -8,8 +8,6 @@ certificate also lists the node's name and all its addresses, so that a client c
 keys are EC P-256.
 """
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 import secrets
@@ -123,7 +121,7 @@ class CertificateAuthority:
                     output=error.strerror,
                 )
             ) from None
-        except (ValueError, TypeError, UnsupportedAlgorithm):
+        except ValueError, TypeError, UnsupportedAlgorithm:
             raise ConfigRefused(
                 msg("pki.invalid_ca_key", "{path}: not a private key in PEM format", path=directory / key_name)
             ) from None
@@ -252,7 +250,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(path.read_bytes())
     except OSError as error:
         raise ConfigRefused(f"{path}: {error.strerror}") from None
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise ConfigRefused(
             msg("pki.invalid_certificate", "{path}: not a certificate in PEM format", path=path)
         ) from None

@@ -1,7 +1,5 @@
 """The receiving side of a renewal: offer new keys, and install what an issuer grants."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Only certificates cross the network, as the arguments and the output of operatio
 private key.
 """
 
-from __future__ import annotations
-
 import base64
 import datetime
 from collections.abc import Sequence
@@ -55,7 +53,7 @@ def _decode(text: str, node: str, ca: x509.Certificate) -> x509.Certificate:
     try:
         certificate = x509.load_der_x509_certificate(base64.b64decode(text))
         certificate.verify_directly_issued_by(ca)
-    except (InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
+    except InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError:
         raise _foreign_certificate(node) from None
     if (organizational_unit(certificate), common_name(certificate)) != ("node", node):
         raise _foreign_certificate(node)

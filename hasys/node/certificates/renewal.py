@@ -6,8 +6,6 @@ The watching process only reads the clock and small files. The work itself runs 
 ``hasys cluster cert keep``, so that no long-running process has to load the cryptography library.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import math
@@ -127,7 +125,7 @@ def read_expiry_report(config: NodeConfig) -> ExpiryReport | None:
     try:
         data = json.loads(_report_path(config).read_text("utf-8"))
         return ExpiryReport(float(data["ends"]), int(data["stage"]))
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

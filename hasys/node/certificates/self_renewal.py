@@ -1,7 +1,5 @@
 """Get this member's certificates renewed, with the local CA key or by another server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 

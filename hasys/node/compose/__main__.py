@@ -1,7 +1,5 @@
 """The main process of a Compose project's unit. Unit files name this module, so it keeps its name and its argument."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import signal

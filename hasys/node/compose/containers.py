@@ -1,7 +1,5 @@
 """The containers of Compose projects, as Docker describes them."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

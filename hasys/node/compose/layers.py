@@ -1,7 +1,5 @@
 """Find and save the files in the writable layer of a container, which hasys does not replicate."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Start and stop the containers of a project, and move the control over them between Docker and hasys."""
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

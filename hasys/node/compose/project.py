@@ -1,7 +1,5 @@
 """A Compose project, and the files that hasys keeps in its directory. The directory is replicated with them."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Watch the containers of a running project: restart those that crash, and follow the user's own Compose commands."""
 
-from __future__ import annotations
-
 import logging
 import os
 import time

@@ -1,7 +1,5 @@
 """Parse and check the arbiter that a user has chosen, and prepare it for use."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Start a new cluster on the member on which ``hasys init`` runs."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Write the directories of a new cluster: one for each member, one for the administrator and one for the CA."""
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import tempfile

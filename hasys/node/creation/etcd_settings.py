@@ -1,7 +1,5 @@
 """The connection settings for an external etcd, as ``hasys init`` receives them and member directories store them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -100,7 +98,7 @@ def _check_tls_files(ca: Path, certificate: Path, key: Path) -> None:
         private_key = load_pem_private_key(key.read_bytes(), None)
     except OSError as e:
         raise ConfigRefused(f"{key}: {e.strerror}") from None
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise ConfigRefused(
             msg("etcd_options.invalid_key", "{path}: not an unencrypted private key in PEM format", path=key)
         ) from None

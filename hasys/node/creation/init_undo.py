@@ -1,7 +1,5 @@
 """Remove a cluster that was created by mistake from this machine. A cluster with groups is never removed."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

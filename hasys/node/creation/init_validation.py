@@ -1,7 +1,5 @@
 """Validate the members and settings of a new cluster before ``hasys init`` writes anything. This module does no I/O."""
 
-from __future__ import annotations
-
 import ipaddress
 import uuid
 from collections import Counter

@@ -3,8 +3,6 @@
 Packets are sent only to a router that is in the subnet of both members, and only from the machine of one of them.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Sequence

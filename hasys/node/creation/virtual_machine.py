@@ -1,7 +1,5 @@
 """Recommend a detection time that the snapshots of a virtual machine do not exceed."""
 
-from __future__ import annotations
-
 from hasys.config import SAFE
 from hasys.linux.virtual_platform import find_hypervisor
 from hasys.model.coded_messages import msg

@@ -4,8 +4,6 @@ AppArmor decides by path, so a replicated directory needs the same rules as the 
 not replicated, however, and a Standby may lack a rule that was added on the Active.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -108,7 +106,7 @@ def may_read(profile: str, path: str) -> bool | None:
             query.write(b"label\0" + os.fsencode(profile) + b"\0" + _FILE_CLASS + os.fsencode(path))
             masks = dict(line.split() for line in query.read(4096).decode().splitlines())
         return bool(int(masks["allow"], 16) & ~int(masks["deny"], 16) & _MAY_READ)
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return None
 
 

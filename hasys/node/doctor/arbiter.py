@@ -3,8 +3,6 @@
 The tests write only to scratch space, so they are safe while the cluster runs.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import queue
 import secrets

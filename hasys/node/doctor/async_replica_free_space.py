@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that a remote replica has enough free space to catch up after a WAN outage."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 

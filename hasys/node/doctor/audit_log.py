@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` for lease renewals that fill the audit log."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

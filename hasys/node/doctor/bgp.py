@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that this node can announce the BGP addresses of its groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that the CA key would survive the loss of a server."""
 
-from __future__ import annotations
-
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused

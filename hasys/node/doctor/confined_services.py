@@ -1,7 +1,5 @@
 """The input of the SELinux and AppArmor checks: this node's protected services, and the kernel's recent denials."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

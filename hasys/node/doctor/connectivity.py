@@ -4,8 +4,6 @@ It sends the same probes as the guard (see :mod:`hasys.lease.connectivity_probe`
 no guard, so problems on the path to it are taken from the cluster's status.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

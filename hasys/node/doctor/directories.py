@@ -1,7 +1,5 @@
 """The check of whether this kernel can run replicated directories."""
 
-from __future__ import annotations
-
 import os
 
 from hasys.directories.kernel_support import check_kernel

@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that this node could update the names of its groups after a failover."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import anyio

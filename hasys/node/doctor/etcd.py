@@ -1,7 +1,5 @@
 """The checks of ``hasys doctor`` for the reachability, latency and version of the etcd servers."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that this node can use every device with which it may have to fence another node."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

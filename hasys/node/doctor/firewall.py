@@ -5,8 +5,6 @@ it is enabled. Both can apply different rules to each interface and each source 
 changes nothing.
 """
 
-from __future__ import annotations
-
 import functools
 import ipaddress
 import re

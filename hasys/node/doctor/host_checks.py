@@ -1,7 +1,5 @@
 """The host checks of ``hasys doctor``. Each one examines a single aspect, suggests a fix, and changes nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import ctypes.util

@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` for groups that an earlier version adopted from keepalived."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from hasys.config import NodeConfig

@@ -4,8 +4,6 @@ NetworkManager copies all addresses of an interface that it did not configure in
 profile as soon as it is modified. A virtual IP can therefore be saved without an administrator ever typing it.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import shlex

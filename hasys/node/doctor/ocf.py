@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that this node has the agents of its OCF resources, and can be fenced with them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from hasys.api.schema.kinds import ref_of

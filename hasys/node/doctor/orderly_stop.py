@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that the running groups could save their state at a shutdown without a majority."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that no change of the two-node policy is waiting to complete."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

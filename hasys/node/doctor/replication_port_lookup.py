@@ -1,7 +1,5 @@
 """The ports on which this node's replicated databases and volumes listen for their peers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Check the router of a node under the ``gateway`` policy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.config import NodeConfig

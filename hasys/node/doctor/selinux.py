@@ -1,7 +1,5 @@
 """The SELinux checks of ``hasys doctor``: the mode, the policy module, the labels of replicas, and recent denials."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

@@ -1,7 +1,5 @@
 """Check the shared witness of this machine: its service, its clusters, their certificates and the firewall."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

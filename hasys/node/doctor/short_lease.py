@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that a cluster fits a lease as short as that of the profile ``fastest``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

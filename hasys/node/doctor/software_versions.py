@@ -1,7 +1,5 @@
 """The versions of Python, the libraries and the system programs that hasys runs on, and whether they were tested."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import json
 import operator

@@ -3,8 +3,6 @@
 Replicated directories transfer the owners of files as numeric IDs.
 """
 
-from __future__ import annotations
-
 import grp
 import pwd
 from collections.abc import Iterator

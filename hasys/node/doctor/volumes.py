@@ -1,7 +1,5 @@
 """The check of ``hasys doctor`` that DRBD on this node waits for hasys before it continues without its peer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from hasys.config import NodeConfig

@@ -1,7 +1,5 @@
 """Decide whether a group serves on this node, from its status and the guard's permits."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The ``hasys health run`` process, which answers ``GET /healthz/GROUP`` over plain HTTP with 200 or 503."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import signal

@@ -4,8 +4,6 @@ The agent starts it with the path of a settings file, and it keeps running if th
 server and the guard itself, so a primary fails its check as soon as its lease has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

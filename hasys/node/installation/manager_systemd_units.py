@@ -1,7 +1,5 @@
 """The systemd services of the web manager and the notifier."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

@@ -3,8 +3,6 @@
 dpkg aborts if a hook fails, so the configured command limits the hook's time and ignores its exit status.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Callable

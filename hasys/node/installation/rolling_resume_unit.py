@@ -1,7 +1,5 @@
 """The systemd unit that continues ``hasys rolling`` after it has rebooted the machine on which it runs."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from contextlib import suppress

@@ -4,8 +4,6 @@ The address filter matters most. It would keep blocking the cluster's virtual ad
 configured one of them on this machine by hand.
 """
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing, suppress
 from pathlib import Path

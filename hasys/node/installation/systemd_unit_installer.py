@@ -1,7 +1,5 @@
 """Render, install and remove the systemd units of a node or witness."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

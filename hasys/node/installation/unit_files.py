@@ -1,7 +1,5 @@
 """Write hasys's systemd unit files. They are rewritten at each upgrade, and manual edits are backed up first."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shlex

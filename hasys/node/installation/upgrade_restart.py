@@ -5,8 +5,6 @@ one after the other. Each restart waits until the whole cluster is healthy again
 time take turns, based on the wall clock.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import select

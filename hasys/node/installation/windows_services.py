@@ -1,7 +1,5 @@
 """The Windows services of a witness and of the web manager."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The file is the source of truth: ``hasys invite`` writes it, and the join server
 hidden file next to it shows whether a join server is running.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Fetch and store the member directory that a join token was issued for."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import hashlib
@@ -304,7 +302,7 @@ class JoinMarker:
         """Return the marker in ``directory``, or None if no join attempt created the directory."""
         try:
             token_id, client_id, state = (directory / MARKER_FILE).read_text("ascii").split()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return cls(token_id, client_id, state != "unknown")  # Damage must not make a directory replaceable.
 

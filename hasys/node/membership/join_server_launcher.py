@@ -1,7 +1,5 @@
 """Issue join tokens for prepared member directories, and start the join server that accepts them."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The messages that a member prints after it has joined, including a one-line summary of the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl
@@ -154,7 +152,7 @@ def _serves_cluster(connection: socket.socket, cluster_id: str) -> bool:
     try:
         with tls.wrap_socket(connection) as encrypted:
             return cluster_id.encode() in (encrypted.getpeercert(binary_form=True) or b"")
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
     except TimeoutError:  # A server that is busy may be this cluster's.
         return True

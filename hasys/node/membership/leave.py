@@ -1,7 +1,5 @@
 """Take this machine out of its cluster: move its groups away, end its membership and delete its data."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -8,8 +8,6 @@ Once an address has been seen, the check is skipped until the next boot. The nod
 here, and must keep managing it even if the network is lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import socket

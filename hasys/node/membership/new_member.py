@@ -1,7 +1,5 @@
 """Create the directory of a member that is added to a running cluster."""
 
-from __future__ import annotations
-
 import dataclasses
 import shutil
 import tempfile

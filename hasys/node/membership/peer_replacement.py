@@ -4,8 +4,6 @@ The survivor's new certificate is the point of no return. An interruption before
 attempt repeats every later step. See docs/development/decisions/0050-replacing-a-lost-peer.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Check that a shared disk is empty, and create a file system on it."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Create a MariaDB on a volume that is mounted on this machine, and store the login of its administrator."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

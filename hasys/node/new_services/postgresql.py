@@ -1,7 +1,5 @@
 """Find, check and initialize PostgreSQL on this machine, and store the password of its superuser."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import secrets

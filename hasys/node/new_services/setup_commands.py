@@ -1,7 +1,5 @@
 """Run the external programs that create a file system or a database."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util import commands

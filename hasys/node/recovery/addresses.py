@@ -1,7 +1,5 @@
 """Probe and announce virtual IPs without the guard and the agent. The functions block, and need root."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import closing, suppress
 

@@ -4,8 +4,6 @@ An encrypted file consists of the magic, a salt, a nonce, and the backup under A
 scrypt. The magic fixes its parameters, so a damaged file cannot demand more memory.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

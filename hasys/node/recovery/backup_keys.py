@@ -3,8 +3,6 @@
 The files travel in the header of the backup, where earlier versions ignore them. They never pass through the API.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile
@@ -79,7 +77,7 @@ def _describe_omission(path: object, reason: object) -> str:
 def _is_ca_of(directory: Path, cluster_id: str) -> bool:
     try:
         return CertificateAuthority.load(directory).organization == f"hasys:{cluster_id}"
-    except (HasysError, OSError):
+    except HasysError, OSError:
         return False
 
 

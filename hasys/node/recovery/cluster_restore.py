@@ -4,8 +4,6 @@ One member restores the backup and leads alone. Every other member then gives up
 one. Each step can be repeated after an interruption.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import Iterator, Sequence
@@ -268,7 +266,7 @@ async def _query_members(config: NodeConfig, server: Member) -> Sequence[api.Mem
             return (await client.members()).members
     except NotAMember:
         return ()
-    except (HasysError, TimeoutError):
+    except HasysError, TimeoutError:
         return None
 
 

@@ -1,7 +1,5 @@
 """Check the databases and volumes of a group before an operator overrides the quorum."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

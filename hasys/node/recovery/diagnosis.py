@@ -5,8 +5,6 @@ operator names the node. With a majority, the leader's forecasts tell what each 
 name no kind of data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

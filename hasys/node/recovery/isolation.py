@@ -1,7 +1,5 @@
 """Refuse to act on the claim that the other members are off while this server's own links are down."""
 
-from __future__ import annotations
-
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.monitors.default_gateways import read_gateways

@@ -3,8 +3,6 @@
 The other end is :mod:`hasys.reconciler.host.local_operations`. Only root can reach it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """Stop the groups of a node that systemd runs, while there is no majority to do so."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The input and the result of the diagnosis of ``hasys recover``. The values of the enums appear in its JSON."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The loop of ``hasys recover``: diagnose, obtain a confirmation, act, and diagnose again until the groups serve."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """Read and export the data that this node has quarantined, even if a mount hides it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tarfile

@@ -3,8 +3,6 @@
 This module does not judge whether an override is safe. The caller must obtain the operator's confirmation first.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Read and restore the SELinux labels of a replica, which the mounts of hasys hide or make read-only."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Sequence
 

@@ -5,8 +5,6 @@ the members before it have stopped, stops its own member, and rejoins when the r
 before the restoring member has stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The steps of a site takeover that need root on a member: reading its log and restarting its store."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Diagnose data that two sides have changed separately. Only the operator can choose a side. There is no I/O."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.api.schema.competing_survivors import describe_data_times

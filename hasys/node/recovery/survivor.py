@@ -3,8 +3,6 @@
 This module does not judge whether the other members are really off. The caller must obtain the operator's confirmation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

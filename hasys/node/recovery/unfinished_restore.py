@@ -3,8 +3,6 @@
 The cluster cannot keep that record, because its stores are stopped. The next store that finds a quorum removes it.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ The store, the guard and the agent reload the file, so no lease is at stake. Onl
 are restarted.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Validate, write and activate a change of node.yaml, and take it back if it cannot be activated."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 from collections.abc import Callable, Mapping, Sequence

@@ -5,8 +5,6 @@ start. Each store has a channel of its own, so a store that stops reading delays
 by shutting down its end of the channel, and the store closes the channel once it has ended.
 """
 
-from __future__ import annotations
-
 import marshal
 import socket
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ The dispatcher has no keys and authenticates nothing. It selects a store by:
 The store then authenticates the input with its own keys, so a wrong choice causes only a failed handshake.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets
@@ -127,7 +125,7 @@ class Dispatcher:
         for _ in range(_BATCH):
             try:
                 connection, source = listener.sock.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError as error:  # There are no descriptors or no memory, so an immediate retry would fail too.
                 log.error("cannot accept connections: %s", error.strerror)

@@ -1,7 +1,5 @@
 """Decide whether a witness runs separately or shared, add it to the shared witness, and upgrade that service."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The list is a directory with one symbolic link per cluster, which points to the 
 changes of the directory while it runs.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ reveals the restore, because no program can set it:
 A snapshot of the whole disk or machine also restores the change times, and is not detected.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

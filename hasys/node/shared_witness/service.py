@@ -1,7 +1,5 @@
 """The systemd unit of the shared witness, and the removal of a cluster from the running service."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

@@ -7,8 +7,6 @@ Stores share worker processes to save memory. A store that could harm its neighb
 - Its worker has crashed repeatedly. The stores of such a worker are split in half each time, until the cause is alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -4,8 +4,6 @@ Each store has a thread and an event loop of its own, so one that waits for its 
 not stop the others. The supervisor starts the process with the control socket as its standard input.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import gc

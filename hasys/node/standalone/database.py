@@ -4,8 +4,6 @@ The configuration files stay as they are, so clients keep their access and TLS, 
 blocked. Command-line options override the settings that make sense only in a cluster.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 If hasys started in its old cluster generation, returning members would replace the newest data as a modified replica.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from contextlib import closing

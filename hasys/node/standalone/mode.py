@@ -4,8 +4,6 @@ The marker file exists for as long as any unit of a group does, and keeps hasys 
 therefore never run the same group, whenever the machine loses power.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The message with which commands and processes report standalone mode. It is quick to import."""
 
-from __future__ import annotations
-
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 

@@ -3,8 +3,6 @@
 A redirection of its port would not do, because a pooler admits many more clients than the server.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Other promotable agents keep their state in the attributes of a cluster manager, and cannot run without one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Mapping, Sequence

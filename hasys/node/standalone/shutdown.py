@@ -1,7 +1,5 @@
 """End hasys on this machine and remove what it has put into the kernel, even if its processes do not respond."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

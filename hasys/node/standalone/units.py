@@ -1,7 +1,5 @@
 """Translate resources into systemd units that need no part of hasys. This module changes nothing."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -5,8 +5,6 @@ of pipes because a pipe blocks or kills its writer when the reader stalls or die
 guard. The files are on /run, so a slow disk cannot block a child either.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

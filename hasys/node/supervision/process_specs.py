@@ -1,7 +1,5 @@
 """The process roles of a member, and how the supervisor runs them."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from pathlib import Path

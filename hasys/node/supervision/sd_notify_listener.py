@@ -5,8 +5,6 @@ its successor. The supervisor forwards the state to its own service manager: it 
 alive while the vital child is alive. An adopted child keeps sending to the same path.
 """
 
-from __future__ import annotations
-
 import array
 import contextlib
 import os

@@ -3,8 +3,6 @@
 A fence kills the agent, and systemd starts no new one during a stop.
 """
 
-from __future__ import annotations
-
 import anyio
 from anyio.lowlevel import checkpoint
 

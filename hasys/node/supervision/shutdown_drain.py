@@ -3,8 +3,6 @@
 If that fails, the groups are stopped where they are.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

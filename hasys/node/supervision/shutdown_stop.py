@@ -1,7 +1,5 @@
 """Have the agent stop the groups that a shutdown could not hand over (docs/development/decisions/0107)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Keep a member's store stopped while the cluster state is migrated."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -5,8 +5,6 @@ the next supervisor finds them by their role locks and adopts them. It is a plai
 loop library, or data structures that grow.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math

@@ -4,8 +4,6 @@ Reading the status puts load on the leader, so it is read only on demand: for a 
 Events are watched continuously, which costs nothing while nothing happens.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import Counter

@@ -4,8 +4,6 @@ Without a majority, a member observes only its own node. The rest of its status 
 placeholder such as Blocked or Lost, while the other members may well be serving.
 """
 
-from __future__ import annotations
-
 from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.api.schema.service_state import has_blocked_writes
 from hasys.model.placement_records import NodeState, Phase

@@ -3,8 +3,6 @@
 The process may die, hang or fail to bind its port. Nothing in the cluster waits for it, and its supervisor restarts it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -5,8 +5,6 @@ the node's certificates, or from the events that were recorded since this proces
 following the Prometheus convention. This module does not import OpenTelemetry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum

@@ -5,8 +5,6 @@ trace is therefore the same whichever member exports it, and however often. Time
 leader's clock.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Copy the contents of a directory on this node to a new volume that will be mounted in its place."""
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

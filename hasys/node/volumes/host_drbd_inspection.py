@@ -1,7 +1,5 @@
 """Inspect this host before placing a replica on it: its DRBD version, the numbers in use, and its disks."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

@@ -3,8 +3,6 @@
 Every step can be repeated.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

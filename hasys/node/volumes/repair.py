@@ -1,7 +1,5 @@
 """Repair the replica of a volume on this node: reconnect it, verify it, or back it up after a split brain."""
 
-from __future__ import annotations
-
 import fcntl
 import mmap
 import os

@@ -3,8 +3,6 @@
 ``python -m hasys.node.volumes.reservations DEVICE GROUP`` removes the reservation of that group.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import sys

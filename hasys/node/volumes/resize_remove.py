@@ -1,7 +1,5 @@
 """Enlarge or remove the replica of a volume on this node."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 
@@ -64,7 +62,7 @@ def _volume_group_free_bytes(disk: str) -> int | None:
             "lvs", "--reportformat", "json", "--units", "b", "--nosuffix", "-o", "vg_free", disk
         )
         return None if code else int(json.loads(output)["report"][0]["lv"][0]["vg_free"])
-    except (Refused, ValueError, LookupError):
+    except Refused, ValueError, LookupError:
         return None
 
 

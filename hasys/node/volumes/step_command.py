@@ -1,7 +1,5 @@
 """``hasys node volume STEP``: carry out :mod:`hasys.api.schema.node_steps.volume_steps` on this node."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

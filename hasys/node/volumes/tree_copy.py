@@ -4,8 +4,6 @@ A journal in the target says how much of each file is on the disk. Its keys cove
 source, because the service may run between two attempts. Whatever has no matching key is removed and copied again.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

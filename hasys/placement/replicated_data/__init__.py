@@ -5,8 +5,6 @@ over :func:`data_of` and name no kind. The state machine uses no adapter: the lo
 of different versions reach the same state.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group

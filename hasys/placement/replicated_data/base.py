@@ -1,7 +1,5 @@
 """The questions and changes that every kind of replicated data must support."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The adapters of PostgreSQL databases and DRBD volumes, which both have a ``ReplicaRecord``."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model import cluster_level

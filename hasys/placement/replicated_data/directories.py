@@ -1,7 +1,5 @@
 """The adapter of replicated directories."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, DirectoryReplica, Group

@@ -1,7 +1,5 @@
 """The adapter of promotable OCF resources."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

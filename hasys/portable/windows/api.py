@@ -1,7 +1,5 @@
 """Typed access to functions of the Windows API."""
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from ctypes import wintypes

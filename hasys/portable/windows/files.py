@@ -1,7 +1,5 @@
 """The Windows implementation of :mod:`hasys.portable.files`, which documents the functions."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import msvcrt

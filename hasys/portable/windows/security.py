@@ -1,7 +1,5 @@
 """Read and create the access control lists of files. :mod:`hasys.portable.access_lists` has the rules."""
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from collections.abc import Iterator

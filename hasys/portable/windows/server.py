@@ -1,7 +1,5 @@
 """The Windows implementation of :mod:`hasys.portable.server`, which documents the functions."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import logging

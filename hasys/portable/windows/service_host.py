@@ -6,8 +6,6 @@ This script uses the standard library alone. It runs with the base interpreter, 
 environment is a launcher, and the service control manager expects a connection from the process that it started.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import subprocess

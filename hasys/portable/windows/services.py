@@ -1,7 +1,5 @@
 """Install, start and remove a Windows service that runs a hasys command. Errors are :class:`OSError`."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import subprocess

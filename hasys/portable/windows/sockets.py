@@ -1,7 +1,5 @@
 """The Windows implementation of :mod:`hasys.portable.sockets`, which documents the functions."""
 
-from __future__ import annotations
-
 import math
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Send the agent's observations to the store in batches, in the background, retrying until accepted."""
 
-from __future__ import annotations
-
 import copy
 import logging
 import time

@@ -1,7 +1,5 @@
 """Turn the notices of damaged files on this node into events."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Keep this node's diverged writes in the status of their groups until a user has chosen a side."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Awaitable, Callable, Sequence

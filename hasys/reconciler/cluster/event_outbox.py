@@ -3,8 +3,6 @@
 An event that is not committed at once is saved in the data directory, so that it outlasts the agent and a reboot.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import secrets

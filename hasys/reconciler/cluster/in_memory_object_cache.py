@@ -4,8 +4,6 @@ The cache can be out of date, so its contents never authorize an action. This mo
 store: that needs OpenSSL, and the package hook reads the cached objects while dpkg replaces that library.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hasys.api.schema import kinds

@@ -3,8 +3,6 @@
 These events only inform people. With a witness, the other side may have a leader, and tells the story itself.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 

@@ -5,8 +5,6 @@ authorizes nothing: the guard decides what may run, and the agent uses the copy 
 without quorum.
 """
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 
@@ -38,7 +36,7 @@ def read(path: Path) -> WatchBatch | None:
     """Return the cached objects, or None if the file is missing or unreadable."""
     try:
         listing = records.read(path, api_pb2.ListResponse.FromString)
-    except (OSError, records.Damaged):
+    except OSError, records.Damaged:
         return None
     return None if listing is None else WatchBatch([(obj, False) for obj in listing.objects], synced=True)
 

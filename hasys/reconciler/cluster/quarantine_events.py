@@ -1,7 +1,5 @@
 """Record a ``DataQuarantined`` event for each new entry in this node's quarantine."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 

@@ -5,8 +5,6 @@ node in the meantime stays where the applications put it. The record tells an ad
 ended, why it happened, and what ran, so that they can find that data. See docs/guides/two-servers.md.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Mapping
 from pathlib import Path

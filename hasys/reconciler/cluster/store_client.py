@@ -1,7 +1,5 @@
 """The agent's client for the store API."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import field
@@ -216,7 +214,7 @@ class StoreClient:
                 self._node, statuses, report.events, runs=report.runs, results=results, copies=replicas,
                 drills=report.drills, figures=report.metrics,
             )  # fmt: skip
-        except (Unavailable, Unknown):  # An overloaded leader responds too late to slow us down.
+        except Unavailable, Unknown:  # An overloaded leader responds too late to slow us down.
             self.metrics_interval = min(2 * self.metrics_interval, MAX_INTERVAL_FACTOR * self._client.spread)
             raise
         self.metrics_interval = self._client.spread = response.pause

@@ -1,7 +1,5 @@
 """The operations of this package that reach the kernel."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Receive and store the connection lists of other nodes."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """Keep the connection lists of the addresses that this node holds up to date."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

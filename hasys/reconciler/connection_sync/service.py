@@ -1,7 +1,5 @@
 """Connect the scanner, the senders, the receiver and the tickler to the agent."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Send the tickles of a takeover in a bounded number of rounds."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

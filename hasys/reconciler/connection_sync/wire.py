@@ -5,8 +5,6 @@ receiver then sends :data:`READY` and nothing else. Each frame of the sender has
 a count, the virtual IP, and that count of connections.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import struct

@@ -1,7 +1,5 @@
 """Derive from a group's assignment what one node should do. The functions here are pure."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from hasys.guard.client import OverrideStarted

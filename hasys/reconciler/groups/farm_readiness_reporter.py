@@ -1,7 +1,5 @@
 """Report to the guard whether a farm instance is ready to receive clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Protocol
 

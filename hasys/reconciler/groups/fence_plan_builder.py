@@ -1,7 +1,5 @@
 """Pure helpers that derive start-order steps and entries of the guard's plan from resource runners."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.api.schema.adoption_records import adoption_phase

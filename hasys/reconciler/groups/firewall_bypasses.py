@@ -1,7 +1,5 @@
 """Find a way in which frozen programs could affect other machines in spite of :mod:`hasys.linux.cgroup_firewall`."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -4,8 +4,6 @@ Another node may be running the group. Only resources with processes are therefo
 no network either. The fence that follows removes the rest.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """Stop the groups of a node that shuts down and cannot hand them over, and those that stay frozen for too long."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

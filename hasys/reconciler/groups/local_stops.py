@@ -5,8 +5,6 @@ reboot, until a leader has recorded the stop. A stop with a time limit belongs t
 file, and so also ends with the agent.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

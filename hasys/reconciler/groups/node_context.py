@@ -1,7 +1,5 @@
 """The dependencies that all group reconcilers on this node share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import field
 

@@ -5,8 +5,6 @@ Resource runners (hasys/reconciler/groups/resource_runner.py) do the slow work i
 when something changes.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import replace

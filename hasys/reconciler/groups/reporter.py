@@ -1,7 +1,5 @@
 """Report the resource statuses and events of one group to the store."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

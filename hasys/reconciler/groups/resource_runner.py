@@ -1,7 +1,5 @@
 """Run the driver of one resource in a background task."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 

@@ -5,8 +5,6 @@ The restart stops runners, and the group's reconciler replaces and starts them a
 death of the agent, therefore lets the programs start.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 

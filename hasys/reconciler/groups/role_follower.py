@@ -5,8 +5,6 @@ With ``standbyNeedsActive``, a node becomes a Standby only of another node: two 
 lose their data when one of them restarts empty.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Determine whether maintenance mode or a package upgrade suspends the supervision of a group on this node."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Release a group on this node: remove everything that is left of it, or leave it running for another manager."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterable
 from contextlib import suppress

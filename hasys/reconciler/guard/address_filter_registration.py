@@ -5,8 +5,6 @@ machine had before it was declared a virtual IP does not belong to hasys, regard
 never blocked or removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import anyio

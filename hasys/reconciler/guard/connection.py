@@ -1,7 +1,5 @@
 """The agent's persistent connection to the guard, which reconnects forever and caches the guard's state."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time
@@ -241,7 +239,7 @@ class GuardConnection:
             try:
                 if self._client is not None and group in self._serving:
                     await self._client.submit(self._serving[group])
-            except (GuardUnavailable, StaleEpoch):  # Resent on reconnect, or an event reports that the epoch ended.
+            except GuardUnavailable, StaleEpoch:  # Resent on reconnect, or an event reports that the epoch ended.
                 pass
             except HasysError as e:
                 log.warning("guard: cannot report whether %s is serving: %s", group, e)

@@ -4,8 +4,6 @@ systemd's watchdog cannot tell a hung guard from a paused machine. This one coun
 a pause of any length costs one check.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -5,8 +5,6 @@ and the agent's client needs the addresses of the servers. The last known list i
 node finds the stores even if none of those in its node.yaml is left.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Find out whether the guard filters outgoing packets without the netdev egress hook."""
 
-from __future__ import annotations
-
 import weakref
 
 from hasys.guard import output_filter
@@ -26,7 +24,7 @@ class OutputFilterDetector:
                 self._kernel = NftElements(self._table, INET)
                 weakref.finalize(self, self._kernel.close)
             self._kernel.read_set_keys("announced6")  # Any set would do, and this one is nearly always empty.
-        except (NftError, OSError):
+        except NftError, OSError:
             return False
         return True
 

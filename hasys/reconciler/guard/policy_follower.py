@@ -4,8 +4,6 @@ The node first saves the step's mode, then the agent and the guard switch to it.
 that it did under the previous mode is unknown to the store. See docs/development/decisions/0049.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

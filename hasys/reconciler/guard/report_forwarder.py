@@ -3,8 +3,6 @@
 The reports cover quorum overrides on this node, the guard's own actions, and what it found after a reset.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tell the guard of a pair what it needs to pass failed groups to the peer without a leader."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Mapping, Set
 from dataclasses import replace

@@ -4,8 +4,6 @@ Once the other node is unreachable, the store can no longer be read. The guard t
 advance, and then decides according to the two-node policy. See docs/guides/two-servers.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from hasys.api.schema.adoption_records import adoption_phase

@@ -1,7 +1,5 @@
 """Run this node's steps of each adoption (:mod:`hasys.model.adoption`), and report them to the store."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence

@@ -4,8 +4,6 @@ The command is configured as ``commonStart`` in node.yaml. The agent does not co
 finished, so until then the node is not ready and is assigned no group.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Each operation runs at most once, with limits on its duration and output. Operat
 leases. A command runs on the administrator's own authority, and the event history records who requested it.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence

@@ -5,8 +5,6 @@ and closes its side of the socket. It receives the finished ``Operation``, or an
 The clients are :mod:`hasys.node.recovery.local_client` and :mod:`hasys.observation.reader`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import secrets

@@ -4,8 +4,6 @@ The dpkg hook (:mod:`hasys.cli.package_hook`) calls this in its own process, so 
 quorum. The agent calls it only to clean up after a dpkg that was killed. Every method blocks.
 """
 
-from __future__ import annotations
-
 import fcntl
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator

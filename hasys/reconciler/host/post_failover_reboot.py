@@ -4,8 +4,6 @@ The feature is disabled unless node.yaml sets a ``reboot`` command. Each request
 the boot to which it refers. A rebooted node that finds its old request in the store ignores it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Restart one of the hasys processes on this node at an operator's request."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

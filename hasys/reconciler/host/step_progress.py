@@ -1,7 +1,5 @@
 """Let a long node step outlast its timeout for as long as it makes progress. See decision 0091."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The node services of Application resources: the tunnels of live migrations, and freezes for backups."""
 
-from __future__ import annotations
-
 from hasys.reconciler.components import Components
 from hasys.reconciler.network.migration_tunnels import TunnelService
 from hasys.reconciler.network.quiescing import QuiescingService

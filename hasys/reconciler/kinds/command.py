@@ -1,7 +1,5 @@
 """The node service of Command resources: the scripts that also run on a Standby."""
 
-from __future__ import annotations
-
 from hasys.reconciler.components import Components
 from hasys.resources.command import GET_ROLE_SCRIPTS
 

@@ -1,7 +1,5 @@
 """The node service that compares the nodes. The agent loads it after its start, which a failover may wait for."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Determine the addresses to which a group's DNS names should resolve while it runs on this node."""
 
-from __future__ import annotations
-
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.components import Components

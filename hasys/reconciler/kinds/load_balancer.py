@@ -1,7 +1,5 @@
 """The node services of LoadBalancer resources: IPVS and the health checks of the servers."""
 
-from __future__ import annotations
-
 from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.reconciler.components import Components
 from hasys.resources.load_balancer.ipvs import KernelIpvs

@@ -1,7 +1,5 @@
 """Determine the addresses to which a group's NetBIOS names should resolve while it runs on this node."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Interface
 
 from hasys.api.schema.kinds.netbios_name import addresses_of

@@ -1,7 +1,5 @@
 """The node services of OCF resources: pending stops, the probes of a Standby, and promotable instances."""
 
-from __future__ import annotations
-
 from anyio import to_thread
 
 from hasys.api.schema.node_steps import group_steps

@@ -1,7 +1,5 @@
 """Derive from the agent's cache where a pooler listens and where its database is."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node

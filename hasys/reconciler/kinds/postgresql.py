@@ -1,7 +1,5 @@
 """The node service of PostgreSQL resources: the manager of the replicas."""
 
-from __future__ import annotations
-
 from hasys.reconciler.components import Components
 from hasys.reconciler.replicas.interfaces import (
     DATABASE_REPLICAS,

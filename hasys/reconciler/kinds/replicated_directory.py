@@ -1,7 +1,5 @@
 """The node service of ReplicatedDirectory resources: the manager of the workers."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from anyio import to_thread

@@ -1,7 +1,5 @@
 """The node services of ReplicatedVolume resources: DRBD, the replica records and the metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

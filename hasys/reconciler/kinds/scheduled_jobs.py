@@ -1,7 +1,5 @@
 """The node service of ScheduledJobs resources: it keeps the jobs behind their gates, also on a Standby."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

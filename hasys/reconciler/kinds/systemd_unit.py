@@ -1,7 +1,5 @@
 """The node services of SystemdUnit resources, which keep their packages in step with the data and the Active."""
 
-from __future__ import annotations
-
 from hasys.reconciler.components import Components
 from hasys.reconciler.kind_loader import WIRE_DATA_RISKS, WIRE_RELEASES
 from hasys.reconciler.upgrades.wiring import start_package_services

@@ -1,7 +1,5 @@
 """The node services of VirtualIP resources: announcements, conflict checks and the lists of connections."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from hasys.reconciler.components import Components

@@ -1,7 +1,5 @@
 """Measure the free space on the disk of the data directory, and report when it runs low."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 No group stops or moves because of the reports.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping

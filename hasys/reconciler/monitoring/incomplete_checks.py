@@ -1,7 +1,5 @@
 """Report the background checks of this node that cannot finish, and what is to blame."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Like the group reconciler, the manager is level-triggered. Given a group and the
 starts, restarts and stops monitor tasks until they match the stored monitors.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ and a group that fails the check is shown as not redundant. The result is only a
 if this node is the only one left, the group is assigned to it anyway.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
 

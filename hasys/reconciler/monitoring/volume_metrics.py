@@ -3,8 +3,6 @@
 The driver of a ReplicatedVolume runs only on the Active node, so it cannot report the replica of a Standby.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 

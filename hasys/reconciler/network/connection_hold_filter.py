@@ -7,8 +7,6 @@ The table has no part in fencing, so it belongs to the agent and not to the guar
 with a short timeout. A hold therefore ends by itself if the agent dies, or if it was restored from a saved ruleset.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection
 from enum import StrEnum

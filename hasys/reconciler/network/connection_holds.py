@@ -4,8 +4,6 @@
 holds of all groups to the kernel. A hold only spares clients an error, so its failure never prevents a start or a stop.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Provide address drivers with information about the farm to which their address belongs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.model.farm_names import farm_of, instance_name

@@ -6,8 +6,6 @@ application's bytes. The new node accepts a tunnel only from the node that is ha
 until it starts the group.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

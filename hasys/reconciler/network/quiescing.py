@@ -4,8 +4,6 @@ The request takes the way of a migration tunnel. The Active replies when the pro
 line when its clone is complete, and the Active then replies whether the freeze has lasted until then.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The TCP port that directory workers, migration tunnels and connection lists share. It opens at its first use."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Callable

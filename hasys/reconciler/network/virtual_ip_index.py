@@ -1,7 +1,5 @@
 """An index from virtual IP addresses to the groups that have them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache

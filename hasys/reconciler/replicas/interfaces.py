@@ -1,7 +1,5 @@
 """The interface to data replicas, which keep replicating while their group runs on another node."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Resource, resource_kind

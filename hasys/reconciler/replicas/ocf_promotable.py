@@ -1,7 +1,5 @@
 """Manage the instances of promotable OCF resources on this node, which keep running while their group is elsewhere."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from anyio.abc import TaskGroup

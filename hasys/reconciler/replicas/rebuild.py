@@ -1,7 +1,5 @@
 """Pass a request of ``hasys replica rebuild`` to the replicas on this node."""
 
-from __future__ import annotations
-
 import anyio
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """Read and change the record of which replicas of a resource may take over: in the store, or in a pair's own copy."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """Decide from the sites of the nodes which replicas are asynchronous."""
 
-from __future__ import annotations
-
 from hasys.model import cluster_level
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb

@@ -4,8 +4,6 @@ The node's store starts this process. It takes the agent's role lock, so nothing
 on this node meanwhile.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Share a group's standalone flag in the guard among the replicated resources of that group."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 

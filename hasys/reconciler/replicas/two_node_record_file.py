@@ -4,8 +4,6 @@ The file has the flags of :class:`LocalRecord` and the record in the JSON form o
 block, so call them in a thread.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 :mod:`hasys.model.two_node_replica_record` has the rules. This module applies them to the file, the store and the guard.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Add the ``fence-peer`` handler to the resource files that a version of hasys without it has written."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ In a pair, the primary owns the record as that of a database does, so that it ca
 The Standby keeps a copy too, and answers requests for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

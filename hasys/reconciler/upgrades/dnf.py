@@ -1,7 +1,5 @@
 """Run dnf with the limits that apt has: on the wait for a lock, and on each script that runs without the data."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -1,7 +1,5 @@
 """Give a Standby the package versions, holds and pins of the Active."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

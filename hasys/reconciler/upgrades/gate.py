@@ -4,8 +4,6 @@ A start compares the packages with the record, and then the unpackaged programs.
 possible: a package by the job, a program by the supplier. The rest is refused, unless an operator has permitted it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, nullcontext

@@ -1,7 +1,5 @@
 """The part of the package hook that concerns the versions of the groups' data."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager

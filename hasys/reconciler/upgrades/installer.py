@@ -1,7 +1,5 @@
 """Change this node's packages, holds and pins with apt or dnf."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Collection, Mapping

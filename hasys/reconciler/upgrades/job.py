@@ -1,7 +1,5 @@
 """The program that changes this node's packages or runs their postponed scripts, on behalf of the agent."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os
@@ -227,7 +225,7 @@ class Job:
         with packages.find_lock().open("a") as lock:
             try:
                 fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except (BlockingIOError, PermissionError):
+            except BlockingIOError, PermissionError:
                 yield False
                 return
             upgrade = PackageUpgrade(self._config, print)

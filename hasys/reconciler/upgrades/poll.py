@@ -1,7 +1,5 @@
 """Keep the record with a group's data at the releases of the unpackaged programs that run on the Active."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Collection, Mapping

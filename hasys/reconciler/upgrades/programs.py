@@ -3,8 +3,6 @@
 Everything here blocks.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ The leader then forgets that failure, so a group that is down comes back here wi
 that holds the group needs no leader for that: see :meth:`.gate.PackageGate.wait_for_repair`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 

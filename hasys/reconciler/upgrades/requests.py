@@ -1,7 +1,5 @@
 """What the agent asks of the package job (:mod:`.job`), and the files through which they and an operator talk."""
 
-from __future__ import annotations
-
 import argparse
 import secrets
 import sys

@@ -4,8 +4,6 @@ Unlike a Debian package, an installed RPM package cannot be turned back into its
 has downloaded. The files need no index, because each has its own digests, and rpm records that of the header.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The texts that the gate, the poll and the job have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from hasys.model.coded_messages import join_texts, msg

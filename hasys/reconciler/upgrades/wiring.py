@@ -1,7 +1,5 @@
 """Create the agent's package services for the kinds that run packaged programs."""
 
-from __future__ import annotations
-
 from hasys.reconciler.components import Components
 from hasys.reconciler.upgrades.follower import PackageFollower
 from hasys.reconciler.upgrades.gate import PackageGate

@@ -4,8 +4,6 @@ The agent runs in ``<mount>/hasys.<instance>/agent``, and each resource in ``...
 :mod:`hasys.linux.cgroup` chooses the hierarchy.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Iterator
@@ -64,7 +62,7 @@ class Cgroup:
         """Create the cgroup and its parents. Raise :class:`PermanentError` if the kernel refuses."""
         try:
             self.path.mkdir(parents=True, exist_ok=True)
-        except (FileExistsError, NotADirectoryError):
+        except FileExistsError, NotADirectoryError:
             raise PermanentError(
                 msg(
                     "application.cgroup_name_reserved",

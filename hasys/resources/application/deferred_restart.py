@@ -1,7 +1,5 @@
 """Postpone the restart of a service during maintenance mode or a package upgrade."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import anyio

@@ -5,8 +5,6 @@ attempted. A Database works the same way, but is always started, stopped and che
 that a database needs.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable, Sequence

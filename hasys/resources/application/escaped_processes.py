@@ -1,7 +1,5 @@
 """Detect processes of a resource that run outside its cgroup, where a fence would not kill them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Run an Application that has ``run`` set, as a supervised foreground process."""
 
-from __future__ import annotations
-
 import signal
 from dataclasses import replace
 

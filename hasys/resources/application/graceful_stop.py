@@ -5,8 +5,6 @@ exited. Those are responsible for their own children. Children are signalled dir
 signal, as mysqld_safe does.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The driver, preflight check and drill behavior of Application and Database resources."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import application, database
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model.coded_messages import msg

@@ -5,8 +5,6 @@ before it stops anything. Afterwards the group stops and starts as usual, so the
 may serve and write. See docs/development/decisions/0062-live-migration.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from pathlib import Path

@@ -4,8 +4,6 @@ The user database may be a remote service (LDAP, sssd) that is temporarily unava
 together with their groups, so that an outage neither stops a local service nor prevents its restart.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

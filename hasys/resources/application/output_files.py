@@ -6,8 +6,6 @@ file. A program that writes faster blocks, as with any log service. While no age
 ``PIPE_BYTES`` and then blocks the writer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Check in advance whether this node could start a program."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from pathlib import Path

@@ -5,8 +5,6 @@ therefore start outside the cgroup, and no Python code runs between fork and exe
 agent dies.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import math
@@ -290,7 +288,7 @@ def parse_signal(text: str) -> int:
         if text.isdecimal():
             return signal.Signals(int(text)).value
         return signal.Signals["SIG" + text.upper().removeprefix("SIG")].value
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise PermanentError(
             msg(
                 "application.invalid_stop_signal",

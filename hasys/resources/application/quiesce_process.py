@@ -4,8 +4,6 @@ It ends a freeze by itself, so that the program does not depend on the agent or 
 when ``thaw`` has succeeded. The agent may be of an earlier version, so the request and the lines are a wire format.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -5,8 +5,6 @@ it outlives the agent, and a fence kills it together with the program. Each one 
 replace it at any time. See docs/development/decisions/0093-consistent-clones.md.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

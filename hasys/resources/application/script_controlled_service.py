@@ -1,7 +1,5 @@
 """Run a service that daemonizes and is controlled by start, stop and status scripts."""
 
-from __future__ import annotations
-
 import math
 import signal
 from collections.abc import Callable

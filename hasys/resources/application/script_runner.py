@@ -1,7 +1,5 @@
 """Run a script to completion in a cgroup, with a timeout."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """The interface of a supervised service, and the locations of its state on this node."""
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence

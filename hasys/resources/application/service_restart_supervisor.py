@@ -1,7 +1,5 @@
 """Supervise a service: start it, watch it, restart it in place, and eventually give up."""
 
-from __future__ import annotations
-
 import hashlib
 from contextlib import nullcontext
 from dataclasses import dataclass

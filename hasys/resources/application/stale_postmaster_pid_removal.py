@@ -5,8 +5,6 @@ believes that it is already running and refuses to start. ``pg_ctl stop`` would 
 be the database of another group.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -40,6 +38,6 @@ def remove_if_stale(directory: str) -> bool:
         if os.path.samestat(os.stat(f"/proc/{pid}/cwd"), os.stat(directory)):
             return False
         file.unlink()
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return False
     return True

@@ -1,7 +1,5 @@
 """Convert between the bytes of a ConfigFile and the text that the store holds."""
 
-from __future__ import annotations
-
 import base64
 from contextlib import suppress
 

@@ -9,8 +9,6 @@ If a check command is configured, content that the application would reject neve
 the problem after a failover would be too late.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The driver, preflight check and drill behavior of ConfigFile resources."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import config_file
 from hasys.resources.config_file.driver import ConfigFileDriver
 from hasys.resources.kind_registration import (

@@ -4,8 +4,6 @@ Decisions compare three versions: the current content, the content that hasys la
 digest of the last write is stored in an extended attribute, so it lives exactly as long as the file.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

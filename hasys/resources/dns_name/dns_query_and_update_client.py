@@ -5,8 +5,6 @@ the writer has not seen. The writer of the addresses (:class:`OwnerStamp`) is st
 name.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

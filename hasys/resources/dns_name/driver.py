@@ -5,8 +5,6 @@ because one that was down comes back with its old records. A lost node that keep
 written the name, and leaves it alone. A stop also leaves the records in place for the next node to overwrite.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The driver, preflight check and drill behavior of DnsName resources."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 

@@ -6,8 +6,6 @@ instead, because IPVS does not treat a client that keeps sending from one port a
 The rules on a fenced node remain until its agent is back (:func:`clean_up_after_fence`). No client can reach them.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Mapping

@@ -3,8 +3,6 @@
 The module uses pyroute2, which is imported on first use.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """The driver, preflight check and drill behavior of LoadBalancer resources."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING

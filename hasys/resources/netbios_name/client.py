@@ -1,7 +1,5 @@
 """Send NetBIOS name requests to a WINS server or to the local network."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import secrets

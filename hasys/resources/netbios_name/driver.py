@@ -3,8 +3,6 @@
 As with a DnsName, the group does not wait for the name, and a failure is reported and retried.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 Only names in the default scope are supported.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Sequence
@@ -91,7 +89,7 @@ def decode(data: bytes) -> Packet | None:
         entries = data[offset + _RECORD.size :][:length] if record_type == TYPE_ADDRESS else b""
         addresses = tuple(socket.inet_ntoa(entries[i + 2 : i + 6]) for i in range(0, len(entries) - 5, 6))
         return Packet(transaction, flags, name, record_type, addresses)
-    except (struct.error, ValueError, IndexError):
+    except struct.error, ValueError, IndexError:
         return None
 
 

@@ -4,8 +4,6 @@ Every response has the virtual IP as its source. The guard's address filter ther
 whose lease has expired, even if its agent still runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Run the actions of a resource agent, with their environment and timeouts, and keep secrets out of the results."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

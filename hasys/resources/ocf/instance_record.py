@@ -1,7 +1,5 @@
 """The record of an OCF resource that was started on this node, and the stop that works from that record."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from contextlib import closing, suppress

@@ -4,8 +4,6 @@ A reboot removes the stop markers, but not what an agent has written to the disk
 this list, a Standby can tell such a leftover from a service that an administrator has started.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from contextlib import suppress

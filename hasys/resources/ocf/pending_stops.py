@@ -4,8 +4,6 @@ This needs neither the store nor the guard, because it must also work on a node 
 (:mod:`hasys.util.stop_markers`) contain everything that the action needs.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable
@@ -63,7 +61,7 @@ class StopMarker:
         """Return the instance to stop, or None if there is no request from this boot of the machine."""
         try:
             raw = json.loads(self.request_path.read_bytes())
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return None
         return InstanceRecord.from_json(raw) if raw.get("boot") == self._boot_id else None
 

@@ -4,8 +4,6 @@ They are outside if another cluster manager started the resource, or if the agen
 session with a cgroup of its own.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping

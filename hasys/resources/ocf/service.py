@@ -1,7 +1,5 @@
 """Start, monitor and stop a service through its OCF resource agent."""
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

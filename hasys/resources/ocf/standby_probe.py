@@ -1,7 +1,5 @@
 """Check whether a node that does not run an OCF resource could start it, and that it is not running there."""
 
-from __future__ import annotations
-
 import math
 import re
 import time

@@ -1,7 +1,5 @@
 """Find and request the stops of OCF resources. Every agent loads this module, also without the rest of the kind."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from pathlib import Path
 

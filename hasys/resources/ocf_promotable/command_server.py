@@ -1,7 +1,5 @@
 """Install the Pacemaker commands for resource agents, and answer their calls on a Unix socket."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Awaitable, Callable, Sequence

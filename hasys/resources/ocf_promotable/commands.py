@@ -3,8 +3,6 @@
 The output and the exit statuses are those of Pacemaker 2.1, because agents parse them. They are not translated.
 """
 
-from __future__ import annotations
-
 import getopt
 import re
 from collections.abc import Callable, Collection, MutableMapping, Sequence

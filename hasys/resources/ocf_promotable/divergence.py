@@ -4,8 +4,6 @@ Redis replaces its data when it follows a primary, and MariaDB rolls back its la
 The instance therefore waits for the copy, unless an operator gives up its writes.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ Two safeguards apply. The grant decides which node may promote at all, and a fen
 shared state decides which instances have the data (:mod:`hasys.model.promotion_record`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

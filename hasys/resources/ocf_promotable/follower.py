@@ -1,7 +1,5 @@
 """Decide when an unpromoted instance has the data of its primary: after it begins to follow, and after a demotion."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import suppress

@@ -9,8 +9,6 @@ Three rules protect the data:
 - The store learns that an instance has stopped before the instance starts again.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable

@@ -4,8 +4,6 @@ It syncs each commit before it sends it, so its disk has all of them until anoth
 unpromoted and becomes current, like a demoted primary. The Standbys stay eligible until it is promoted.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The ``OCF_RESKEY_CRM_meta_*`` variables that describe a promotable clone to its resource agent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from hasys.api.schema.promotion import record_of

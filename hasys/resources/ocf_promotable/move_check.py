@@ -5,8 +5,6 @@ primary publishes its position, and the destination confirms it on arrival. The 
 confirmed. A destination that stays behind reports a fault, which keeps planned moves away until it has caught up.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

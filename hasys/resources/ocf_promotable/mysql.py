@@ -4,8 +4,6 @@ A replica acknowledges a commit when it has written it to its relay log. The age
 and report success even if the SQL thread is stopped or parallel workers have yet to apply it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

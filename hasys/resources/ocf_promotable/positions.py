@@ -4,8 +4,6 @@ An instance counts as current however far it lags, and ``post-demote`` ends its 
 publishes its last position, and each Standby waits for that position before it handles the notification.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ That agent normally drops a Standby that stops acknowledging (:mod:`hasys.resour
 Standby applies the same limit, and takes a primary that it cannot ask for one that waits.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import anyio

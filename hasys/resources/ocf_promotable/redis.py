@@ -1,7 +1,5 @@
 """Query a Redis server and find its files, given the parameters of its resource agent."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -5,8 +5,6 @@ to the resource's cgroup, which a fence kills. They move back only after the res
 An instance without processes has a marker (:mod:`hasys.util.stop_markers`) for that time, for which the guard waits.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import Callable, Mapping, Sequence

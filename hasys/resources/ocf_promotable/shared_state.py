@@ -4,8 +4,6 @@ Every change replaces the revision on which it was based, or is computed again. 
 so applying a change twice must have the same effect as applying it once.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
@@ -110,7 +108,7 @@ class SharedState:
                 return
             try:
                 response = await self._send(request)
-            except (Unavailable, Unknown):
+            except Unavailable, Unknown:
                 await anyio.sleep(POLL_SECONDS)
                 continue
             self.observe(response.promotion, response.resource_version)

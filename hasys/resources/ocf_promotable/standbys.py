@@ -3,8 +3,6 @@
 With semisynchronous replication, each acknowledged commit must be on one of the Standbys that the record counts on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from contextlib import suppress
 

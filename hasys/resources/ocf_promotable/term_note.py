@@ -4,8 +4,6 @@ Earlier versions compare its exact text, so it cannot have a seal. A record besi
 two differ, the instance counts as promoted in the latest term, which at worst quarantines its data without need.
 """
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from pathlib import Path

@@ -8,8 +8,6 @@ PgBouncer's ``auth_query`` is not used. Before version 1.20 it runs in the clien
 session that an unauthenticated client can configure, or a function in every database of the user.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 The console supports only the simple query protocol, which the client library of the agent cannot use for results.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from contextlib import suppress

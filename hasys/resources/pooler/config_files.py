@@ -1,7 +1,5 @@
 """Write the files of one PgBouncer. They are below /run, and only its operating system user can read them."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -5,8 +5,6 @@ session on the primary that the replica record names, and nobody there asks for 
 so a planned move, a restart and a crash all end in the same way: the next successful session resumes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 

@@ -1,7 +1,5 @@
 """What a pooler needs to know about the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

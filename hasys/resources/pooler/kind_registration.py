@@ -1,7 +1,5 @@
 """The driver and preflight check of Pooler resources."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from anyio import to_thread

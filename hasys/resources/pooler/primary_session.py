@@ -4,8 +4,6 @@ The session runs in ``psql``, because the client library of the agent does not s
 :mod:`hasys.resources.postgresql.client_hold` for the meaning of the application names.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Run the PgBouncer process of a Pooler."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Read and atomically replace the files that hasys writes for PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -6,8 +6,6 @@ it is known, in this boot, to have what the record says. A verified replica is p
 failover and a restart in place wait for nobody.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Print a private key and a self-signed certificate. This runs as a separate process because the library is large."""
 
-from __future__ import annotations
-
 import datetime
 import sys
 

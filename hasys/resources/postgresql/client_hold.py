@@ -8,8 +8,6 @@ Each side sets its own name before it reads the names of the other. A pooler tha
 therefore either sees the request or is waited for.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 

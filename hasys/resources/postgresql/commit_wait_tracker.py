@@ -3,8 +3,6 @@
 The result is only reported. It has no influence on the choice of the standby or on the placement of the group.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ including those of hasys. A lost synchronous standby could then not be dropped, 
 line is corrected, the server is therefore given its current values in place of the user's files.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from typing import NoReturn

@@ -4,8 +4,6 @@ Outside Debian's layout these files lie in the data directory. They are saved du
 first, so that a power loss during the operation loses neither them nor the version of the cluster.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

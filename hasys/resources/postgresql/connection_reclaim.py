@@ -4,8 +4,6 @@ The server keeps serving without the agent, until its synchronous standby fails.
 their sessions never free a connection. Only in that case is a client's session ended.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

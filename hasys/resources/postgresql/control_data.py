@@ -3,8 +3,6 @@
 The functions that access files may block, so they are called in threads.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -95,7 +93,7 @@ def read_control(cluster: PostgresCluster) -> ControlData | None:
             min_recovery_lsn=parse_lsn(fields["Minimum recovery ending location"]),
             min_recovery_timeline=int(fields["Min recovery ending loc's timeline"]),
         )
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

@@ -4,8 +4,6 @@ The result shares nothing with the replica. It has its own WAL, tablespaces and 
 replicates nor listens on the network.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Prepare the directories of a replica and check their free space. Tablespaces have the same paths on every node."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterable

@@ -4,8 +4,6 @@
 such a unit, so ``systemctl reload postgresql`` and ``systemctl restart postgresql`` would succeed and do nothing.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ This concerns the units of Red Hat's and PGDG's packages, and those that adminis
 ``start.conf`` instead. The functions block, so the agent calls them in a thread.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping

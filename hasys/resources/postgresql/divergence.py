@@ -3,8 +3,6 @@
 The functions that take a cluster read its files. Call them in a thread, while the server is down.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

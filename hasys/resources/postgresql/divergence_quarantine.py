@@ -3,8 +3,6 @@
 :func:`preserve` runs before every rewind and every clone. It blocks, so call it in a thread while the server is down.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Start a clone of a replica as a standalone primary for a drill, as if all other replicas were lost."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

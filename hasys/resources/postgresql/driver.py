@@ -5,8 +5,6 @@ which replicas have every acknowledged commit (hasys/model/database_replica_reco
 of those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path

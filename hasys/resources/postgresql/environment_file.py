@@ -1,7 +1,5 @@
 """Give the server the variables of Debian's file ``environment``, as ``pg_ctlcluster`` does."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping, Sequence

@@ -5,8 +5,6 @@ positions count only once they are final. The record is therefore sealed first, 
 from the former primary. Too few standbys are then left for that primary to acknowledge a commit, even if it still runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC

@@ -5,8 +5,6 @@ time limit until the physical WAL senders have delivered the checkpoint and the 
 last it waits for connections that arrived during the shutdown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.resources.postgresql.settings import ROLE

@@ -4,8 +4,6 @@ With ``archive_mode = on``, a standby marks the WAL that it receives as archived
 Only the former primary knows which files are missing, and it forgets them as soon as it is rewound or follows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ PostgreSQL archives only while it runs, and it cannot run on a full disk. After 
 disk, the return of the archive alone therefore changes nothing.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import shutil

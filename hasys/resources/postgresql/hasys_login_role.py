@@ -1,7 +1,5 @@
 """Maintain the ``hasys`` database role, which the agent and the group's other replicas log in as."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

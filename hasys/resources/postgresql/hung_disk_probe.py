@@ -4,8 +4,6 @@ A disk that is merely slow still completes a write now and then. Any completed w
 it.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

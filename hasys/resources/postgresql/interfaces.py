@@ -1,7 +1,5 @@
 """The interfaces that a replica needs from its group and the store, and the status that it reports."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from enum import StrEnum
 from typing import Protocol

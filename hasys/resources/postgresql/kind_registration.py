@@ -1,7 +1,5 @@
 """The driver, preflight check and drill behavior of PostgreSQL resources."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.api.schema.kinds import postgresql

@@ -1,7 +1,5 @@
 """Determine the time up to which the PostgreSQL replica on this node is known to have every commit."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from hasys.resources.disk_threads import DiskThreadPool

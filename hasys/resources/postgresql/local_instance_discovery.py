@@ -1,7 +1,5 @@
 """Locate a PostgreSQL cluster on this node, in Debian's layout (``15/main``) or as a plain data directory."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Sequence

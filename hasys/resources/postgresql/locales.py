@@ -1,7 +1,5 @@
 """Check that this machine has the locales of a database. Without them the server runs, but clients cannot connect."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.util import commands

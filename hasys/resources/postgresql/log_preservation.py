@@ -5,8 +5,6 @@ primary's, and with them the only record of why this server failed. They wait in
 meanwhile. Both functions block, and can be repeated after a crash.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -5,8 +5,6 @@ WAL has changed. Every other page of those tables is as it was at the fork, so t
 Whatever is needed to read the changed rows stays whole: catalogs, TOAST tables and indexes. See decision 0091.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Decide the result of a health check in the way that Patroni's REST API does. The module does no I/O."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from urllib.parse import parse_qsl

@@ -1,7 +1,5 @@
 """Restart the server of a running primary or standby on request, without counting that as a failure."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field

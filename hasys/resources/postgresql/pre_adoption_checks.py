@@ -1,7 +1,5 @@
 """Read-only checks that run before hasys stops or changes a PostgreSQL cluster that it did not start."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data

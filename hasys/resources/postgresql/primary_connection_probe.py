@@ -1,7 +1,5 @@
 """Detect a primary that no longer accepts connections. Existing sessions, including ours, may still work."""
 
-from __future__ import annotations
-
 import anyio
 
 from hasys.model.coded_messages import msg

@@ -3,8 +3,6 @@
 The search uses only hints that root controls, and never a file in the data directory.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

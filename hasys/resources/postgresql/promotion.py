@@ -5,8 +5,6 @@ timeline that has never been used. It acknowledges no commit before the store ha
 replica.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 

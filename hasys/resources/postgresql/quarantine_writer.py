@@ -4,8 +4,6 @@ Entries are stored in ``<data directory>.quarantine``. Every method blocks, and 
 does not fit.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Rebuild a standby at an administrator's request: quarantine all of its data, and clone the primary."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import anyio

@@ -1,7 +1,5 @@
 """Report the progress of a clone or a rewind, so that the commands that wait for the replica keep waiting."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

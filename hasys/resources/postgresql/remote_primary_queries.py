@@ -4,8 +4,6 @@ The queries run through ``psql``, because the client library of this process doe
 ties the password to the server's certificate.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The interface through which the agent controls this node's replica of a database."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -287,7 +285,7 @@ class PostgresReplica:
                 await context.server.ensure_stopped()
                 await free_wal_space(context, reports_progress=False)
             return not await context.cluster.threads.run(data_directories.find_full_directory, context.cluster)
-        except (OSError, HasysError):  # The next regular retry reports the error.
+        except OSError, HasysError:  # The next regular retry reports the error.
             return False
 
     async def _diagnose_and_kill_server(self, error: QueryFailed, may_kill: Callable[[], bool]) -> ServiceExit:

@@ -1,7 +1,5 @@
 """The state and components that the primary and standby roles of a replica share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

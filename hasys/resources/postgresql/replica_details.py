@@ -1,7 +1,5 @@
 """The details that a node reports about its replica, which independent tasks contribute."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.v1 import objects_pb2 as pb

@@ -1,7 +1,5 @@
 """Empty the directories of a stopped replica before they receive other data. Every function blocks on the disk."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The replication decisions, as pure functions of observed state. The module uses no clock, file or query."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

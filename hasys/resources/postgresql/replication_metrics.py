@@ -1,7 +1,5 @@
 """Report the timeline, the WAL position and the archiver of a running server, and the lag of a primary's standbys."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

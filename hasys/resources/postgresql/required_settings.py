@@ -1,7 +1,5 @@
 """The PostgreSQL settings that the optional features of a resource require."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Rewind or clone a stopped replica whose data cannot follow the primary."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import replace

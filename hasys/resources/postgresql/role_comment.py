@@ -1,7 +1,5 @@
 """A text that is replicated with a PostgreSQL cluster: the comment of the role that hasys logs in as."""
 
-from __future__ import annotations
-
 import errno
 import os
 from dataclasses import dataclass

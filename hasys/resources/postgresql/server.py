@@ -1,7 +1,5 @@
 """Start, adopt and stop the server process of a replica in its cgroup, and run PostgreSQL's tools on its data."""
 
-from __future__ import annotations
-
 import math
 import os
 import re
@@ -608,7 +606,7 @@ def _recovery_progress(pids: tuple[int, ...]) -> tuple[int, str]:
                 io_bytes, activity = int(io_fields[1]) + int(io_fields[3]), title.rpartition("startup")[2].strip()
                 cpu_times = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
                 return io_bytes + (0 if activity.startswith("waiting") else sum(map(int, cpu_times))), activity
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             continue
     return 0, ""
 
@@ -628,6 +626,6 @@ def find_postmasters(data: Path) -> list[int]:
                     parents[int(entry.name)] = int(
                         read_value(f"/proc/{entry.name}/stat").rpartition(") ")[2].split()[1]
                     )
-            except (OSError, IndexError):
+            except OSError, IndexError:
                 continue  # The process has exited.
     return [pid for pid, parent in parents.items() if parent not in parents]

@@ -1,7 +1,5 @@
 """Read the log file of a server that has ``logging_collector`` on, and therefore prints almost nothing itself."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -5,8 +5,6 @@ followed. It ends by including the runtime file below /run, so a reboot reverts 
 below /run, holds defaults. The server reads it before the user's files, so the user's values take precedence.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

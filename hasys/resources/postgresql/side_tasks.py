@@ -1,7 +1,5 @@
 """Run periodic work beside the primary or standby role, so that its failures cannot end the role."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 

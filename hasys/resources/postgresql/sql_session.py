@@ -3,8 +3,6 @@
 The client library is imported when the first replica runs, so an agent without a replica does not pay for it.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Run a replica as a standby of the current primary, and rewind or clone it when it cannot stream."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

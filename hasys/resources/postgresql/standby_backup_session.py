@@ -4,8 +4,6 @@ See "Making a Base Backup Using the Low Level API" in the PostgreSQL manual.
 :mod:`hasys.resources.postgresql.drill_clone` starts a server on the copied files.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Turn the snapshots of a primary into the observations from which its standbys are selected. There is no I/O."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence

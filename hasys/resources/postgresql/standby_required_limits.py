@@ -3,8 +3,6 @@
 PostgreSQL does not replay WAL if these settings are lower than they were on the primary.
 """
 
-from __future__ import annotations
-
 from hasys.resources.postgresql.control_data import read_control_fields
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_settings
 

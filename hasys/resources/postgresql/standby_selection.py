@@ -1,7 +1,5 @@
 """Choose the standbys that commits wait for, or that may take over, as a pure function of the observed state."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -5,8 +5,6 @@ first. At every moment the store therefore promises no more than PostgreSQL enfo
 :mod:`hasys.resources.postgresql.standby_selection` chooses the standbys.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ minutes, has processed the change. A standby counts only once its WAL sender has
 verified before the next one, by observing that a commit waits or returns unacknowledged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass

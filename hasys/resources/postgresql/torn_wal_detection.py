@@ -7,8 +7,6 @@ acknowledged commits may follow it.
 The layout comes from src/include/access/xlog_internal.h and xlogrecord.h in PostgreSQL, and is unchanged since 9.3.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 

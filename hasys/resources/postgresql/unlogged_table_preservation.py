@@ -8,8 +8,6 @@ Any other use of the data must call :func:`restore_init_forks` first, so that Po
 crash.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import sys

@@ -10,8 +10,6 @@ Their files are valid on any replica whose WAL ends with the shutdown checkpoint
    (:func:`quarantine_unless_received`).
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -1,7 +1,5 @@
 """Describe how far the WAL of a replica reaches, in a form in which two replicas can be compared."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

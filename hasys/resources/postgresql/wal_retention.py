@@ -1,7 +1,5 @@
 """Compute how much WAL a server may retain for absent replicas and for replication slots."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import suppress

@@ -4,8 +4,6 @@ The grant decides which node may serve at all, and a fence aborts the file syste
 records which replicas are in sync (hasys/model/in_sync_set.py), and the group moves only to one of those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path

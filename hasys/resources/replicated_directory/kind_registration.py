@@ -1,7 +1,5 @@
 """The driver, preflight check and drill behavior of ReplicatedDirectory resources."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

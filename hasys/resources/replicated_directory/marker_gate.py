@@ -1,7 +1,5 @@
 """The restore gate of an installation without backups, which can refuse partly restored files but not finish them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 
 from hasys.directories.control_protocol import Directory

@@ -3,8 +3,6 @@
 Every function may block and must be called in a thread.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress

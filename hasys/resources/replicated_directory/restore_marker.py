@@ -3,8 +3,6 @@
 An extended attribute changes atomically, no exclusion matches it, and only root can set one that is ``trusted``.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

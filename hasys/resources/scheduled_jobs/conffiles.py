@@ -8,8 +8,6 @@ Since version 3.22, logrotate exits with status 1 after it has ignored a file fo
 keeps its mode too, and a line in /etc/logrotate.conf makes logrotate skip its name.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """Export the definitions of a group's jobs on one node, and install them on another. They may contain passwords."""
 
-from __future__ import annotations
-
 import os
 import stat
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Driver for ScheduledJobs resources. It runs at once and never fails, so that jobs neither delay nor cause a move."""
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -4,8 +4,6 @@ It lives in the cgroup into which it moves cron's shells. A fence that has empti
 runs, and no further run can be admitted. The working directory is the group's directory below /run.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

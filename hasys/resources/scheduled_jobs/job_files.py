@@ -1,7 +1,5 @@
 """Put the jobs of this machine behind the gate of a group, and give them back. Every change can be repeated."""
 
-from __future__ import annotations
-
 import fcntl
 import fnmatch
 import os
@@ -287,7 +285,7 @@ class JobFiles:
         limit = MAX_TEXT_BYTES if names.is_crontab(name) else MAX_PROGRAM_BYTES
         try:
             return read_regular(path, limit).decode(errors="surrogateescape")
-        except (FileNotFoundError, NotADirectoryError):  # After any other error, a caller would write an empty file.
+        except FileNotFoundError, NotADirectoryError:  # After any other error, a caller would write an empty file.
             return ""
 
     def crontab(self, name: str) -> Crontab:

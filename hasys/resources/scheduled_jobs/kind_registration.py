@@ -1,7 +1,5 @@
 """The driver of ScheduledJobs resources. They have no preflight check, which could refuse a move, and no drill."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.api.schema.kinds import scheduled_jobs

@@ -1,7 +1,5 @@
 """What the agent does with the scheduled jobs of this machine. Any user can write them, so a child process does it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import partial
 from pathlib import Path
@@ -29,13 +27,13 @@ class _JobOwners(Accounts):
     def home_of(self, name: str) -> str:
         try:
             return name_service.find_user(name).pw_dir
-        except (KeyError, name_service.NoAnswer):
+        except KeyError, name_service.NoAnswer:
             return f"~{name}"
 
     def user_name(self, uid: int) -> str:
         try:
             return name_service.find_user(uid).pw_name
-        except (KeyError, name_service.NoAnswer):
+        except KeyError, name_service.NoAnswer:
             return str(uid)
 
 

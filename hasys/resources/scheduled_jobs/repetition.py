@@ -4,8 +4,6 @@ As a program, this module runs a job of cron. Its arguments are only the group a
 can read the properties of a unit, and a crontab may have passwords.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Find out which of a group's jobs have a run in progress behind the gate."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import os

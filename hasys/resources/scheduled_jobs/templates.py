@@ -1,7 +1,5 @@
 """The texts of the files that tie a group's jobs to its gate. Later versions must recognize them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable

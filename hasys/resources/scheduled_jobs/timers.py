@@ -1,7 +1,5 @@
 """Start a group's timers so that none repeats a run of another node. The functions block, and raise ``OSError``."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hasys.comparison.job_inventory import service_of

@@ -5,8 +5,6 @@ with a stop and a start, so its dependents would stay down. One that is a resour
 :class:`DependencyWatch`. Any other is started by the unit that took it down.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -11,8 +11,6 @@ A drop-in below /run, written before the first start, gives hasys control over t
 The guard kills the processes without involving systemd. Its plan names the cgroup that systemd reports for the unit.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

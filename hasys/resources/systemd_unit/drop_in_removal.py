@@ -3,8 +3,6 @@
 The agent needs this before it loads the driver.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Collection, Iterable, Mapping

@@ -4,8 +4,6 @@ A service asks systemd for more time with ``EXTEND_TIMEOUT_USEC``. No property s
 by its effect: the unit stays in one phase for longer than systemd's own timeout. See decision 0091.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Awaitable, Callable

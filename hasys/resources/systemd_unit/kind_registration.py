@@ -1,7 +1,5 @@
 """The driver, preflight check and drill behavior of SystemdUnit resources."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import systemd_unit
 from hasys.comparison.requirements import Requirements
 from hasys.resources.application.cgroup import find_mount

@@ -4,8 +4,6 @@ On a Standby, nslcd has given that server up, and tries it only once in ``reconn
 users of the directory would stay unknown for up to that long after a move.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import ExitStack, suppress

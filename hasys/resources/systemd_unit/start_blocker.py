@@ -5,8 +5,6 @@ depend on the absence of a marker file. systemd then skips the start and reports
 move of the group only has to remove or create the marker, which needs no reload of systemd.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

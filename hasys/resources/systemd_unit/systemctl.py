@@ -1,7 +1,5 @@
 """The agent's asynchronous calls of ``systemctl``. They share commands and parsing with :mod:`hasys.util.systemd`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Sequence

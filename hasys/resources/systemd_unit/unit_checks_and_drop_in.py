@@ -1,7 +1,5 @@
 """Check whether a systemd unit can run in a group, and generate its drop-in. The module does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path

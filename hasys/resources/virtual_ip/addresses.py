@@ -6,8 +6,6 @@ never waits for the kernel's rtnl lock. Queued writes are sent as one batch, so 
 as a few.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress

@@ -5,8 +5,6 @@ Ethernet and on InfiniBand (RFC 4391). The frames are built here and sent throug
 source address can divert them. The guard's address filter drops them while the address is blocked.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

@@ -6,8 +6,6 @@ of an address. Both carry the same metric, which becomes the MED. Any removal of
 the guard withdraws the announcement at the end of the lease without the agent.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """What the driver of a BGP address needs to know of the BGP daemon. :mod:`hasys.monitors.bgp_monitor` provides it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Protocol

@@ -3,8 +3,6 @@
 The message layouts come from sock_diag(7), linux/inet_diag.h and ``struct tcp_info`` in linux/tcp.h.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

@@ -1,7 +1,5 @@
 """List the open TCP connections of local addresses, and detect new ones without polling."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Collection

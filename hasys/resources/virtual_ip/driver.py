@@ -9,8 +9,6 @@ manual removal or a duplicate on another interface, is repaired as soon as the k
 next periodic dump.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext, suppress

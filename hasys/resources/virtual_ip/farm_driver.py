@@ -8,8 +8,6 @@ all of them, or those that clients send. Each node therefore sends a probe to th
 client would. A node that receives no probes reports itself as ``deaf`` and serves no clients.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -259,7 +257,7 @@ def _conntrack_warning() -> str:
     """Return a warning if the connection tracking table is nearly full, or "" otherwise."""
     try:
         used, limit = (int((NETFILTER_SYSCTL_DIR / f"nf_conntrack_{name}").read_text()) for name in ("count", "max"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     if used < CONNTRACK_WARNING_RATIO * limit:
         return ""

@@ -1,7 +1,5 @@
 """Exchange probes on a farm's multicast address, so that each node knows whether client frames would reach it."""
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import socket

@@ -4,8 +4,6 @@ The wait blocks in a thread. An event loop that waits with a timeout, polls and 
 times as often.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import socket

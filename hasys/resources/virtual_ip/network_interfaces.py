@@ -1,7 +1,5 @@
 """List the network interfaces of this machine, and check the names by which users refer to them."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from hasys.linux.netlink import Link, RouteNetlink

@@ -10,8 +10,6 @@ daemons restore their own routes. Routes through the machine's native networks a
 addresses.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import socket

@@ -6,8 +6,6 @@ ranked behind the machine's native addresses, but only on interfaces that have o
 is the correct source. The module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from hasys.linux.netlink import (

@@ -6,8 +6,6 @@ tickle from the new machine (:mod:`hasys.resources.virtual_ip.tickle`). The mess
 linux/inet_diag.h.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -6,8 +6,6 @@ has no such connection, answers that ACK with a valid reset. A tickle for a conn
 therefore causes only a duplicate ACK.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Collection

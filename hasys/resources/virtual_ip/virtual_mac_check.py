@@ -4,8 +4,6 @@ Hypervisors and switches with port security silently drop frames for a MAC addre
 themselves are rewritten by the guard (:mod:`hasys.guard.virtual_mac`).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Query and change DRBD on this machine. State is always read from the kernel, and changed only by its tools."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from hasys.linux import drbd

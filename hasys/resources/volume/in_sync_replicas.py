@@ -10,8 +10,6 @@ Likewise, a disk that fails cannot note that it has missed writes, and may work 
 continues on its peer's disk therefore seals the record, until its own disk is up to date again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Protocol
 

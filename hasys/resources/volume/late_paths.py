@@ -5,8 +5,6 @@ system. udev runs ``python -m hasys.resources.volume.late_paths NODE KEY``, and 
 does not depend on the rule, and a rule with an outdated key does nothing.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

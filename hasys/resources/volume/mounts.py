@@ -4,8 +4,6 @@ Anything that may block on a disk runs in a child process. A child that hangs in
 then counts as in use.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

@@ -7,8 +7,6 @@ The state of a path comes from the kernel, which learns it from the transport an
 here sends a command to the disk, so a disk that is merely slow never counts as lost.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Awaitable, Callable, Sequence

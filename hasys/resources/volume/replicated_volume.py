@@ -13,8 +13,6 @@ A fence does not demote the volume, because the guard would need the DRBD tools 
 cleanup, and until then DRBD keeps other nodes from promoting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -5,8 +5,6 @@ a path later only while that key is still the holder. It does not release at a s
 still be paused. :mod:`hasys.linux.disks.reservation` has the commands.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import AsyncIterator, Callable, Collection

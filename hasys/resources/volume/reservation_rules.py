@@ -4,8 +4,6 @@ A key has four fields of 16 bits: "hs", a hash of the group's name, the epoch, a
 storage, so later versions must be able to read them.
 """
 
-from __future__ import annotations
-
 import os
 import zlib
 from collections.abc import Collection, Sequence

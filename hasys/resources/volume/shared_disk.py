@@ -5,8 +5,6 @@ previous node's guard confirms that its kernel has released the disk, or after t
 machine the kernel is consulted: a device that is already claimed is not mounted a second time.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext, suppress

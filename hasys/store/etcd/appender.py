@@ -1,7 +1,5 @@
 """Append commands to the log in etcd. Commands that arrive together form one entry and one transaction."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A minimal etcd v3 client for transactions, watches and alarms, with failover between the servers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Sequence

@@ -5,8 +5,6 @@ transaction that writes an entry also writes the key ``last``. etcd counts those
 position in the log. Every member therefore sees the same order and detects a missing entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

@@ -14,8 +14,6 @@ leader key. A read counts only while the mark is absent. A new leader that finds
 the response to its own claim instead.
 """
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Callable

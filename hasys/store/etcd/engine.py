@@ -1,7 +1,5 @@
 """The consensus engine that keeps the log in etcd and elects the leader through an etcd key."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets
@@ -147,7 +145,7 @@ class EtcdEngine:
                 last_revision = max((kv.mod_revision for kv in response.responses[0].response_range.kvs), default=0)
                 while self.replay.revision < last_revision:
                     await self._wait_for_progress()
-        except (TimeoutError, Unknown):
+        except TimeoutError, Unknown:
             raise Unavailable(
                 msg(
                     "etcd_engine.leadership_unconfirmed",

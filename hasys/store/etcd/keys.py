@@ -1,7 +1,5 @@
 """The key layout of one cluster in etcd, and builders for the transactions on these keys."""
 
-from __future__ import annotations
-
 import json
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """Follow the log in etcd from one member: load it once, then watch it for changes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing

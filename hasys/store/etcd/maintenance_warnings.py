@@ -4,8 +4,6 @@ etcd keeps every past value of a key until its history is compacted. The leader 
 compaction even a large quota is eventually exhausted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -4,8 +4,6 @@ No vote depends on the membership, because etcd provides the majority. Any numbe
 or leave one at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ Nothing here decides who leads; etcd does. The stores keep the same connections 
 report at every heartbeat.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 

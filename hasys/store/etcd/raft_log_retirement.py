@@ -1,7 +1,5 @@
 """Retire the Raft log that a member kept before the state moved to etcd, so that it is never used again."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

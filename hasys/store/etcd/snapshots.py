@@ -1,7 +1,5 @@
 """Write the snapshots with which the leader keeps the log in etcd short."""
 
-from __future__ import annotations
-
 import secrets
 import zlib
 

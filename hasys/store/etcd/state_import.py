@@ -1,7 +1,5 @@
 """Initialize the log in etcd with an existing state: a backup, or the state of the members' own Raft log."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import zlib

@@ -1,7 +1,5 @@
 """Derive the inputs of lease grants from the applied state, and rebuild them only when they change."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass

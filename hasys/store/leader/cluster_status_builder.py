@@ -1,7 +1,5 @@
 """Build the response of the Status service from the stored objects, the lease facts and placement's assessment."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace

@@ -4,8 +4,6 @@ The builder also remembers what no object records: when this leader first saw an
 operation. A new leader starts without these times, so its deadlines count from the start of its leadership.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

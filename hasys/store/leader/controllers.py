@@ -5,8 +5,6 @@ from the engine, and every write is conditional on the versions that were read. 
 does not declare other nodes unreachable, because it could not receive their keep-alives either.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Build the status of a PostgreSQL database from its replica record and the reports of its nodes."""
 
-from __future__ import annotations
-
 from hasys.api.schema.postgresql_replication import max_lag_seconds
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import duration

@@ -1,7 +1,5 @@
 """Convert placement decisions to store commands, with one conditional transaction per changed subject."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from math import inf

@@ -3,8 +3,6 @@
 The status combines what each node reports about its own replica with what the primary reports about all replicas.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator
 

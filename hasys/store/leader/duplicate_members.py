@@ -6,8 +6,6 @@ several are required. This module only detects and reports the duplicate; an ope
 wrong one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

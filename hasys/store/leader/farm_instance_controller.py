@@ -5,8 +5,6 @@ when the previous one serves again. A farm is therefore never changed all at onc
 first node. If a change interrupts running resources, the instance's clients are drained first.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Build the status of a farm: each instance with its share of the clients, and a summary across all instances."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.api.schema.prose_fields import get_prose, set_prose

@@ -1,7 +1,5 @@
 """Build the part of a group's status that follows from its objects, whether they are committed or only observed."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from google.protobuf.timestamp_pb2 import Timestamp

@@ -6,8 +6,6 @@ persist before it causes a transfer: a new leader first waits for the old leader
 during a failover makes the failover longer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging
@@ -235,7 +233,7 @@ def decode_reports(data: bytes, received_at: float) -> PathReports:
             node: PathReport(received_at - age, frozenset(NetworkPath(*path) for path in lost))
             for node, age, lost in json.loads(data)
         }
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return {}
 
 

@@ -1,7 +1,5 @@
 """Watch the voters on the leader, and plan the writes that begin and end the last-node mode."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 
 from hasys.api.schema.kinds import wrap

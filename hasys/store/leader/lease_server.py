@@ -8,8 +8,6 @@ lease. The relaying store is not trusted: both ends verify each datagram, and a 
 keep-alive that it echoes, however long the path was.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """The UDP sockets on which the lease server exchanges datagrams with the guards."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket
@@ -101,7 +99,7 @@ class DatagramSockets:
         while True:
             try:
                 datagram, source = sock.recvfrom(MAX_DATAGRAM_BYTES + 1)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError as e:  # an ICMP error caused by an earlier reply
                 self._errors[f"socket: {e.strerror}"] += 1

@@ -1,7 +1,5 @@
 """Estimate from a group's settings how long the group can take to start."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.api.schema.kinds import Ref, resource_kind, unwrap_resource

@@ -1,7 +1,5 @@
 """Of two members that reach etcd but not each other, prefer as leader the one whose network link is up."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.model.compat import is_link_fault

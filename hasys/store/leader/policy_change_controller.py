@@ -6,8 +6,6 @@ All progress is in the replicated state, so the next leader continues where this
 :mod:`hasys.lease.policy_change`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

@@ -4,8 +4,6 @@ The leader's event is internal: people would take it for another start, but time
 it to know that the epoch of an adopted takeover serves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.api.schema.failover_timeline import END_REASONS, START_REASONS, continues_takeover

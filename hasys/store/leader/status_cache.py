@@ -5,8 +5,6 @@ group's status is a function of placement's view of the group, and of the nodes 
 last seen.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import fields

@@ -4,8 +4,6 @@ The length is checked before the body is read. A connection carries messages in 
 dialed to the member that accepted. Each member dials every other member on every network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

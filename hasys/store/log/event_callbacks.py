@@ -1,7 +1,5 @@
 """Lists of callbacks for the events of a consensus engine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Generic, ParamSpec

@@ -10,8 +10,6 @@ serial number of the newest batch that was reported as durable. This distinguish
 batches at its end from a torn tail.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import zlib

@@ -3,8 +3,6 @@
 Each operation documents what it guarantees after a power failure, and the journal relies on nothing else.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from functools import partial

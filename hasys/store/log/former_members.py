@@ -1,7 +1,5 @@
 """Tell a machine that it is no longer a member, even if its CA has been replaced (docs/development/decisions/0079)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -6,8 +6,6 @@ one voter, so any majority before it overlaps any majority after it. A log witho
 node.yaml.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass, replace
 

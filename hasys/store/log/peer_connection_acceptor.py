@@ -1,7 +1,5 @@
 """Accept connections from other members, with limits on the number and duration of TLS handshakes."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging
@@ -126,7 +124,7 @@ class ConnectionAcceptor:
         for _ in range(BACKLOG):
             try:
                 connection, address = sock.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError as e:  # out of descriptors or memory: an immediate retry would fail too
                 log.error("cannot accept connections from other members: %s", e.strerror)

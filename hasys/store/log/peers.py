@@ -1,7 +1,5 @@
 """The transport's state for another member of the store and for the network paths to it."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The queue of proposals that wait for a leader and are submitted in batches, to the Raft core or to etcd."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

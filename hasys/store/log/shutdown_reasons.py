@@ -1,7 +1,5 @@
 """The exceptions with which the store process stops."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from hasys.model.coded_messages import msg

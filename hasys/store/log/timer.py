@@ -1,7 +1,5 @@
 """A single event loop timer for code that recomputes its deadline in every iteration."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from math import inf

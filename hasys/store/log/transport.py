@@ -5,8 +5,6 @@ networks when a response is missing. The loss of a network therefore costs one h
 nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

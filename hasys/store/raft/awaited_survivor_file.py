@@ -3,8 +3,6 @@
 Without the file, a store that restarts out of their reach would start the groups a second time.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ in this generation has not started another. With voters at three or more sites, 
 the rest, once there has been time to find any reachable newer generation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from hasys.config import Member

@@ -6,8 +6,6 @@ chooses. A member that has served without a survivor competes in the same way (:
 docs/development/decisions/0077-survivor.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.lease.wire import KeepAlive

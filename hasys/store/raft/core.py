@@ -8,8 +8,6 @@ The core changes the role and dispatches each message to the responsible compone
 :class:`RaftState`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.config import Member

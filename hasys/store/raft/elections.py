@@ -11,8 +11,6 @@ PySyncObj decides whether a candidate gets the vote. This module adds:
   (docs/development/architecture, "Why two nodes never hold a group").
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.store.raft.state import RaftState

@@ -16,8 +16,6 @@ earlier incarnation, because such a candidate lacks the admission. The member it
 admission, and so has every entry that was committed before it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.model.coded_messages import msg

@@ -4,8 +4,6 @@ All events of one loop iteration (messages, proposals, a finished disk job) are 
 at the end of the iteration. They share one append, one message per follower and one disk job.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import logging
@@ -508,7 +506,7 @@ class RaftEngine:
     def _read_wait(self, membership: Membership) -> tuple[Wait, bool]:
         try:
             return awaited_survivor_file.read(self._data_dir, membership.generation_id)
-        except (records.Damaged, OSError):  # Any member that is left behind may have been awaited.
+        except records.Damaged, OSError:  # Any member that is left behind may have been awaited.
             return Wait(membership.left_behind), False
 
     def _write_wait(self, generation_id: int, wait: Wait) -> None:

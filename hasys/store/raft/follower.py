@@ -4,8 +4,6 @@ A follower accepts the leader's entries and snapshots and acknowledges what is o
 resent until it is answered, and the leader appends it only once.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import OrderedDict, deque
 from collections.abc import Callable

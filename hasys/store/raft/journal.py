@@ -14,8 +14,6 @@ writes it within half a minute). A journal that was cut short, restored from a c
 mistaken for one with a torn tail.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import deque
 from collections.abc import Callable, Iterable

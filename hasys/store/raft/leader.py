@@ -3,8 +3,6 @@
 Heartbeats prove that a majority still follows the leader, and confirm linearizable reads. They never wait for a disk.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable
 

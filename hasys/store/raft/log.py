@@ -1,7 +1,5 @@
 """A member's Raft log: the journal's entries, the membership that they define, and the state machine behind them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from itertools import islice

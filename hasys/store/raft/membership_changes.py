@@ -5,8 +5,6 @@ admitted (see :mod:`hasys.store.raft.empty_log_vote_check`), the leader promotes
 Adding a member therefore costs no redundancy while the member catches up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.config import Member

@@ -9,8 +9,6 @@ The member must know that it was one of exactly two voters, which its damaged lo
 so. It is written once that membership is committed, and removed before anything that contradicts it reaches the log.
 """
 
-from __future__ import annotations
-
 from hasys.store.log.file_format import PairMark
 from hasys.store.raft.state import RaftState
 

@@ -6,8 +6,6 @@ follower to probing, and rejections of earlier requests are then ignored. (In Py
 undoes such a step indefinitely.)
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field

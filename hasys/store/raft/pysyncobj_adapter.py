@@ -8,8 +8,6 @@ file can reach an unpickler. It also restores ``socket.inet_ntop``, which the li
 only on Windows.
 """
 
-from __future__ import annotations
-
 import _socket
 import socket
 import sys

@@ -1,7 +1,5 @@
 """The state that all components of a Raft member share: time, log, membership, role, term and outgoing messages."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -9,8 +9,6 @@ log that was replicated to that site, and the members of that site become the vo
 ahead as they do after a restore.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Mapping
 from contextlib import suppress

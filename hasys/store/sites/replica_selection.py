@@ -1,7 +1,5 @@
 """Choose the replica from which a group starts when a site takes over after a disaster."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hasys.model.cluster_view import Group

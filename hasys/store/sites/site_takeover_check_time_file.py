@@ -4,8 +4,6 @@ The record is for the next store process and is valid until the machine reboots.
 the only surviving site would wait for the other sites, which are down, and its groups would stop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

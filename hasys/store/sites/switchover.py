@@ -6,8 +6,6 @@ generation from its own log (:mod:`hasys.store.sites.generations`), and all othe
 as they connect to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.api.schema.kinds import Ref, copy_object, wrap

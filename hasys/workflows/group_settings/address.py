@@ -5,8 +5,6 @@ serves and can fail over. The steps depend only on the stored objects, so the sa
 change, and the command with the old address reverses it.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The edits of a group's objects by which one virtual IP replaces another. The module does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, MutableSequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Find what depends on a virtual IP on the nodes: the sockets that listen on it, and the files that name it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

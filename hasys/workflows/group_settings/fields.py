@@ -1,7 +1,5 @@
 """Plan changes to the fields of one object, and describe what a change does to a running group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A layout: the specs of some groups and of their members, without any status."""
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Install a module as a new group, or upgrade the group of an installed module."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence

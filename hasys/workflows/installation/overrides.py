@@ -1,7 +1,5 @@
 """Keep the fields of a module's objects that the user has changed, when the module is rendered again."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, MutableSequence, Sequence
 from contextlib import suppress
 

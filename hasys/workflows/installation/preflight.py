@@ -1,7 +1,5 @@
 """Check before an installation that clients will reach the service, and that its configuration can be replicated."""
 
-from __future__ import annotations
-
 import ipaddress
 import shlex
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Remove the replica metadata from the directories of a deleted group, on all of its nodes."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import service_steps

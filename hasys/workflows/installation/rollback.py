@@ -1,7 +1,5 @@
 """Give a service back to its servers after the installation of a module has failed."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Merge the objects of a module with those of its stored group, so that an upgrade keeps the user's additions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Apply manifests and delete objects, in several steps if one object must wait for another."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Find what the deletion of a group leaves behind: scheduled jobs that are off, and copied holds and pins."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ A worker opens all directories of its group or none, and loads a new one only wh
 would therefore go unnoticed until it prevents the next start or failover.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

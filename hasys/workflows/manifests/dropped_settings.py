@@ -1,7 +1,5 @@
 """Find what ``hasys protect`` has recorded in a group, and a manifest would drop by replacing that group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 

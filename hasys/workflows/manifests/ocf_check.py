@@ -3,8 +3,6 @@
 web/src/form/ocf.ts applies the same rules in the web manager.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

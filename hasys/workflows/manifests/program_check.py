@@ -3,8 +3,6 @@
 web/src/form/programs.ts applies the same rules in the web manager.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any

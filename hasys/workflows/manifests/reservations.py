@@ -1,7 +1,5 @@
 """Remove the reservations of deleted shared disks. Only a disk that runs at its deletion does that itself."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Warnings about manifest settings that are valid but deserve attention."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ Besides ``spec.nodes``, a group names nodes in the ``firstCopy`` of its replicat
 ``interface`` of its virtual IPs, and in the ``nodes`` of monitors. All of them change in one atomic request.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Give an existing group its first node at a remote site, and a virtual IP in the network of that site."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Add and remove the members of a cluster."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
@@ -65,7 +63,7 @@ async def add_member(
     directory = create_directory(membership) if (is_new or recreate_directory) and create_directory else None
     try:
         return await client.add_member(name, spec, new_machine=recreate_directory), is_new
-    except (Refused, Unavailable):  # The member was certainly not added.
+    except Refused, Unavailable:  # The member was certainly not added.
         if directory is not None:
             shutil.rmtree(directory, ignore_errors=True)
         raise

@@ -4,8 +4,6 @@ The software is checked before the server joins the group. Afterwards its replic
 package could no longer initialize them.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, field

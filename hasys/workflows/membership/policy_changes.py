@@ -1,7 +1,5 @@
 """Wait for a change of the two-node policy or of the third voter, which the leader carries out."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 Each step is derived from the stored objects, so any server can resume an interrupted run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Keep the groups off a new machine that has a member's name, and is thus in its groups before it is prepared."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING

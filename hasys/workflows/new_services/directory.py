@@ -1,7 +1,5 @@
 """Check the servers for a replicated directory, and render the manifest of the group that uses it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Check the servers for a MariaDB on a replicated volume, and render the manifest that adds it to the group."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING

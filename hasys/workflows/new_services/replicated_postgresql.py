@@ -1,7 +1,5 @@
 """Check the servers for a replicated PostgreSQL, and render the manifest of its group."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from pathlib import Path

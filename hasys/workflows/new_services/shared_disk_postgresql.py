@@ -1,7 +1,5 @@
 """Select the servers for a PostgreSQL on a shared disk, and render the manifest of its group."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Turn the pgBackRest backups of a database on and off, and request a backup."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Find the PostgreSQL database that a command names as ``GROUP`` or ``GROUP/NAME``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

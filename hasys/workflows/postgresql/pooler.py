@@ -1,7 +1,5 @@
 """Create, change and find the pooler of a PostgreSQL database."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING

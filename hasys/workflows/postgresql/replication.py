@@ -1,7 +1,5 @@
 """Change the replication settings of a running PostgreSQL database."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

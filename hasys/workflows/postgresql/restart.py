@@ -7,8 +7,6 @@ the opposite order, so the standbys that still wait for one are restarted after 
 Each step depends only on what is pending at that moment, so an interrupted run is completed by running it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Restore a PostgreSQL database to a point in time: recover on one node, stop the group, and start it there."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Callable

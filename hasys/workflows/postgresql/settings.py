@@ -1,7 +1,5 @@
 """Show, change and reload the settings of all servers of a PostgreSQL database."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 

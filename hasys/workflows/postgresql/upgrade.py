@@ -3,8 +3,6 @@
 The agents do the work, and each step runs to its end without the client. Only the switch interrupts the database.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Sequence

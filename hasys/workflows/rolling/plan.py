@@ -1,7 +1,5 @@
 """The pure decisions about the order and the safety of a rolling run."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from hasys.api.schema.prose_fields import get_prose

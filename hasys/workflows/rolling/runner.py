@@ -3,8 +3,6 @@
 Every step can be repeated, so a run continues from its saved plan after a failure, Ctrl-C or a reboot of this machine.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Awaitable, Callable, Sequence

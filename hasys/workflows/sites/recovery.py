@@ -4,8 +4,6 @@ The members disagree about the leader in these situations, so each function addr
 takes the path of the client settings instead of a client.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The planned switchover of the whole cluster to another site, and the step-down of a competing site."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress

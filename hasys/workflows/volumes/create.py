@@ -4,8 +4,6 @@ The workflow checks both nodes, provisions a replica on each, initializes the fi
 volume object.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

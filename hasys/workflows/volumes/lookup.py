@@ -1,7 +1,5 @@
 """Look up replicated volumes and their state."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Create a replicated volume for a module from an empty disk on each server, and copy the service's data to it."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Choose the network of a new volume. DRBD neither encrypts nor authenticates, so clients must not share it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from ipaddress import ip_address, ip_interface
 

@@ -1,7 +1,5 @@
 """Reconnect a replicated volume, resolve its split brain, and verify its replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Grow and remove a replicated volume."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Test the adoption of addresses from Debian's keepalived, and their return, by what a client sees."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

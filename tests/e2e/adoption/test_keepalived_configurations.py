@@ -1,7 +1,5 @@
 """Test the adoption and the reversal with the kinds of configuration whose reload has surprised keepalived's users."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ The notify scripts switch a Redis pair and a unit. The check restarts a daemon. 
 names, priorities and timing, and each node's script names its peer. Each scenario begins and ends with n1 as MASTER.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress

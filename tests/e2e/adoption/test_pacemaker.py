@@ -1,7 +1,5 @@
 """Test the adoption of a database from Debian's Pacemaker, and its return, by what a client sees."""
 
-from __future__ import annotations
-
 import os
 import statistics
 import time

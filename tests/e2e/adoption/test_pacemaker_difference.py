@@ -3,8 +3,6 @@
 The nodes have different interface names and unit files. Each fence device lists both nodes, and is banned from its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Follow the guide to migrating from Pacemaker, on a cluster that runs a database."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Adopt a database from Debian's Patroni and hand it back, while a client writes through HAProxy."""
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

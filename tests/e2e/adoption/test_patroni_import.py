@@ -1,7 +1,5 @@
 """Test the move from a real Patroni with ``hasys import``, which restarts the database."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

@@ -1,7 +1,5 @@
 """Test adoptions on two nodes without a witness, where the loss of either node ends the majority."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """An Ansible control node that runs playbooks against an inventory of lab machines."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

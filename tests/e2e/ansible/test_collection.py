@@ -1,7 +1,5 @@
 """Tests of the Ansible collection on lab machines that run a real systemd."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A web client with cookies, on the lab's client machine."""
 
-from __future__ import annotations
-
 import json
 import struct
 import zlib

@@ -1,7 +1,5 @@
 """An application with backups, which ransomware overwrites and whose servers are then lost."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Cached root file systems with a mirror of an application's packages, and with the installed application."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import shutil

@@ -3,8 +3,6 @@
 The name, the unit and the paths imitate those of Oracle's package.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Two Debian servers and a router. The first server already runs an application."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

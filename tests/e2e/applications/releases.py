@@ -1,7 +1,5 @@
 """Programs that migrate their data when they start, and a client that tells which release serves which data."""
 
-from __future__ import annotations
-
 from hasys.lab.shell import until
 from hasys.resources.systemd_unit.upgrades.record import ATTRIBUTE
 from tests.e2e.applications.office import VIP

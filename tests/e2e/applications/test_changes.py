@@ -1,7 +1,5 @@
 """Add units and paths to real groups, remove them, and merge groups."""
 
-from __future__ import annotations
-
 import json
 import re
 

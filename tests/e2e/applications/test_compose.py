@@ -1,7 +1,5 @@
 """A Compose project behind the host's nginx, under Debian's Docker. The image is made of busybox."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

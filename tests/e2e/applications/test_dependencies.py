@@ -1,7 +1,5 @@
 """Tests for services that depend on the host name or on a directory service, or that save their data late."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

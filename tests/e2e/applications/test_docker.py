@@ -1,7 +1,5 @@
 """The module ``docker`` under Debian's Docker. The image is made of busybox."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.applications.containers import DOCKER, NO_CONTAINER

@@ -1,7 +1,5 @@
 """``hasys protect`` makes Debian's Redis and Mosquitto durable, or keeps the risk in the status."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.applications.images import Software

@@ -1,7 +1,5 @@
 """OpenLDAP, whose unit systemd generates from an init script, and which reports its errors only to syslog."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.applications.images import Software

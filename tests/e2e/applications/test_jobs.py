@@ -1,7 +1,5 @@
 """Test that scheduled jobs follow their group, with real cron, systemd and logrotate."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

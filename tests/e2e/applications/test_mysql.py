@@ -1,7 +1,5 @@
 """MySQL itself, protected as docs/guides/mariadb.md says. Only the first server has it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.applications import mysql_package

@@ -1,7 +1,5 @@
 """Test that a silent LDAP server, a silent DNS server, a hung mount and bad job files do not hold up a cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.util.waiting import wait_until

@@ -1,7 +1,5 @@
 """Programs that rc.local, an ``@reboot`` line and an administrator have started."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.applications.images import Software

@@ -1,7 +1,5 @@
 """Tests for the proof that ends ``hasys protect``, and for its warnings about settings."""
 
-from __future__ import annotations
-
 import json
 import re
 

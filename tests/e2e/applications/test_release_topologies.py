@@ -1,7 +1,5 @@
 """Test the record of releases on a shared disk, on a full disk, with a third node, at a remote site and in alerts."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for servers whose users are in the SASL database. Each follows the advice about the realm, and then logs in."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.applications.images import Software

@@ -1,7 +1,5 @@
 """Upgrade an application whose package migrates a protected database with dbconfig-common."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

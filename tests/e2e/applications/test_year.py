@@ -4,8 +4,6 @@ Each step prints a line that begins with ``year``, and the test ends with all of
 year goes on if the service and its Standby still work.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
@@ -203,7 +201,7 @@ class Year:
         try:
             self.records.expected = self.records.read()
             wait_for(assert_standby, "a Standby")
-        except (ServiceError, TimeoutError):
+        except ServiceError, TimeoutError:
             return False
         return True
 

@@ -1,7 +1,5 @@
 """A client that writes consecutive numbers to a service during faults."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Two guests with real NFS and SMB clients, on which a test follows docs/advanced/arbiter.md."""
 
-from __future__ import annotations
-
 import json
 import re
 import time
@@ -87,7 +85,7 @@ class GuestPair:
         def satisfying_status() -> Any:
             try:
                 status = json.loads(self.sh(node, "hasys status -o json 2>/dev/null || true"))
-            except (LabError, ValueError):
+            except LabError, ValueError:
                 return None
             return status if status.get("groups") and condition(status) else None
 

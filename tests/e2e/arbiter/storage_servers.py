@@ -1,7 +1,5 @@
 """Real storage servers in a lab: the kernel's NFS server in a guest, and Samba and SeaweedFS on a namespace machine."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Test that a real S3 server rejects a node's write that arrives after the node has written again."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Run with ``make arbiter``. The nodes are guests, because the kernel of a test machine may lack the clients.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -44,7 +42,7 @@ def guest_pair(server_class: type[StorageServer]) -> Iterator[GuestPair]:
         pair = GuestPair(lab, server_class)
         try:
             yield pair
-        except (AssertionError, LabError):
+        except AssertionError, LabError:
             print(pair.diagnostics())
             raise
 

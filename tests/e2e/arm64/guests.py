@@ -3,8 +3,6 @@
 The image is only unpacked, so the host never executes an ARM64 program and needs no binfmt handler.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import os

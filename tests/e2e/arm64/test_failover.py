@@ -4,8 +4,6 @@ The nodes run the files of the packages under emulation: n1 with Debian's Python
 and the client run on the host. Emulation is so slow that the test uses a long lease and asserts no timing.
 """
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import json

@@ -1,7 +1,5 @@
 """``hasys data backup`` and ``hasys data backups`` in a running cluster."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

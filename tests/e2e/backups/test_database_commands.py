@@ -1,7 +1,5 @@
 """``hasys data backup`` for a group with PostgreSQL, in a directory and in a bucket of MinIO."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Test the backups of a busy group with a share that hangs, on a spare disk, and without a majority."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 

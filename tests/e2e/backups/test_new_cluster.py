@@ -1,7 +1,5 @@
 """Restore a lost cluster's groups onto a new one. The applications suite covers the packages and the accounts."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

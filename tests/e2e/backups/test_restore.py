@@ -1,7 +1,5 @@
 """Test ``hasys data restore`` on a cluster, by what the service sees each time that it starts."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Test that a service never sees only its files or only its PostgreSQL database restored."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from functools import partial

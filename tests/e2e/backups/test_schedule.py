@@ -1,7 +1,5 @@
 """Test the agent's backups of a busy group, from a mass change to the loss of a node."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

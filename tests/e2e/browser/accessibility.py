@@ -1,7 +1,5 @@
 """The location of the accessibility checker that the browser tests run."""
 
-from __future__ import annotations
-
 from tests import ROOT
 
 AXE_SCRIPT = ROOT / "web/node_modules/axe-core/axe.min.js"

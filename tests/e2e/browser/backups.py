@@ -1,7 +1,5 @@
 """The clicks that set up, take and restore backups in the manager, in either language and with any rights."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field
 

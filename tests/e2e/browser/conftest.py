@@ -1,7 +1,5 @@
 """Fixtures for the browser tests: a browser, and one shared pair with the manager of ``hasys demo --manager``."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 

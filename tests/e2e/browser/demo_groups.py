@@ -1,7 +1,5 @@
 """The groups that most browser tests look at."""
 
-from __future__ import annotations
-
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from tests.support.lab.instrumented import Cluster
 

@@ -1,7 +1,5 @@
 """Run a web manager for a lab cluster, as ``hasys demo --manager`` does."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterator

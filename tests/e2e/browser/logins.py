@@ -1,7 +1,5 @@
 """Fixtures and helpers for logging in to the manager in a browser."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Navigation between the manager's pages."""
 
-from __future__ import annotations
-
 import re
 
 from playwright.sync_api import Page

@@ -1,7 +1,5 @@
 """List the manager's pages, and find the faults in layout and translation that a rendered page can have."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The texts of the page in either language, by their keys."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Find the places in the picture of a group, and check which of them show a fault."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from playwright.sync_api import Locator, Page, expect

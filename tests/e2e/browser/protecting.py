@@ -1,7 +1,5 @@
 """The clicks that protect a running service in the manager and remove the protection again, in either language."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Browser flows that recover a group, in either language and with any rights."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -7,8 +7,6 @@ Example::
         viewer = log_in_as("Viewer", groups=["web"])
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Callable, Iterator, Sequence

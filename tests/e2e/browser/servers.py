@@ -1,7 +1,5 @@
 """Browser flows that patch, add and replace the nodes of the only cluster of a manager, in either language."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

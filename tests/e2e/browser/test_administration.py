@@ -1,7 +1,5 @@
 """Test the forms for an SMS gateway, the stored events, the password rule and a farm, in both languages."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Test the page of a group that is adopted from Debian's keepalived and handed back."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Browser, expect
 

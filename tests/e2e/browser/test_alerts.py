@@ -1,7 +1,5 @@
 """Test that a group that is down cannot be missed: the banner, the tab and the alarm sound."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -4,8 +4,6 @@ The cluster is the README's pair. Only the state ``no-quorum`` has a witness, be
 of a peer as a lost quorum. ``make screenshots`` runs the same visits and saves what they show.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Test the page of backups with an installed manager, restic and a replicated directory."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests with real-world browsers, networks and input methods that break the web interfaces of other products."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

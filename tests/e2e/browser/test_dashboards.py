@@ -1,7 +1,5 @@
 """Test the side-by-side view of groups and the links from charts to events."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

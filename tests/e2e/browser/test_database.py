@@ -3,8 +3,6 @@
 The cluster has a witness, because a pair supports only synchronous replication.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Test reading and accepting a difference between the nodes on a group's page."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Page, expect
 

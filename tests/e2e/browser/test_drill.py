@@ -1,7 +1,5 @@
 """Test starting a drill from a group's page and reading its result there."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

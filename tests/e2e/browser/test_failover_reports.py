@@ -1,7 +1,5 @@
 """Test every way in which a user learns of one real failover: mail, desktop, event search and move history."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Protect a libvirt guest and give it back, using only the browser."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Browser, expect
 

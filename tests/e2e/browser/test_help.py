@@ -1,7 +1,5 @@
 """Test the online help in a browser. The manager runs on loopback, without a cluster."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import os

@@ -1,7 +1,5 @@
 """Test invitations, password login and single sign-on. These tests need neither a cluster nor root."""
 
-from __future__ import annotations
-
 import re
 import time
 

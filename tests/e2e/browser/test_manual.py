@@ -1,7 +1,5 @@
 """Capture the screenshots in the manual from the real interface. ``make pictures`` regenerates them."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

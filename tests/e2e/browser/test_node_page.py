@@ -1,7 +1,5 @@
 """Test the jobs on the page of a node that change nothing."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the forms for OCF resources, placement rules and fencing levels, with the agents of resource-agents."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that a new user can view, move, break and repair a service without reading the manual."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """Test that the page tells the failover of two servers as an ordinary event, with the service first."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that the picture of a group and the monitoring table show each fault at its place, and nowhere else."""
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Protect a MariaDB server that has data, on machines with systemd, using only the browser."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Test the recovery of groups, replicas and sites in the page, with an installed manager and a real client."""
 
-from __future__ import annotations
-
 import re
 import tarfile
 

@@ -1,7 +1,5 @@
 """Roles, business groups and the ceiling, as users of the web manager see them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ The cluster is the README's pair unless a test says otherwise. The manager runs 
 it up.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test changing settings and creating a service in the browser, without knowledge of manifests."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

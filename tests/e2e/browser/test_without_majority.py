@@ -3,8 +3,6 @@
 The cluster has a witness, because the survivor of a pair takes over without a rescue.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

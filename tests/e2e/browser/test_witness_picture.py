@@ -3,8 +3,6 @@
 The cluster is not the pair, because the faults are those of a witness.
 """
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Page
 

@@ -1,7 +1,5 @@
 """A user of an installed manager, in either language and under any ceiling."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Fixtures that replace the shared pair, for a test module that needs a witness."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that the database returns by itself if ``hasys postgresql restore`` is killed while the group is stopped."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

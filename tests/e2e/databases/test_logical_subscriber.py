@@ -3,8 +3,6 @@
 ``HASYS_MOVES`` sets the number of moves, ``HASYS_SEED`` their order, and ``HASYS_POSTGRESQL`` the version.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """Measure how long a major upgrade of a large database stops writes. ``HASYS_MEGABYTES`` sets the size."""
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -1,7 +1,5 @@
 """Test the queries of the manager's accounts against an external PostgreSQL."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Run the unit tests of the manager's event store against an external PostgreSQL instead of the local file."""
 
-from __future__ import annotations
-
 import pytest
 import sqlalchemy as sa
 

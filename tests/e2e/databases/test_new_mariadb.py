@@ -1,7 +1,5 @@
 """Test the manifest that ``hasys new mariadb`` generates against a real MariaDB server."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

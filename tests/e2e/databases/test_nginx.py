@@ -4,8 +4,6 @@ nginx does not sync what it writes, and the kernel's disk cache survives the pow
 therefore shows what a failover loses, not what a disk loses.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Run the unit tests of the manager's notification outbox against an external PostgreSQL."""
 
-from __future__ import annotations
-
 import pytest
 import sqlalchemy as sa
 

@@ -3,8 +3,6 @@
 ``HASYS_RESTORE_MINUTES`` is the duration of the faults, and ``HASYS_RESTORE_POINTS`` the number of restores.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

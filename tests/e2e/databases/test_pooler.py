@@ -3,8 +3,6 @@
 ``HASYS_SWITCHOVERS`` sets the number of switchovers under pgbench.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Test that Debian's PostgreSQL on a shared disk loses no acknowledged commit over repeated kills and moves."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs import proves

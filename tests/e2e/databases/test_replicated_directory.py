@@ -1,7 +1,5 @@
 """Test that Debian's databases lose no acknowledged commit in a replicated directory on local disks."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Test that Debian's PostgreSQL with streaming replication between two nodes loses no acknowledged commit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

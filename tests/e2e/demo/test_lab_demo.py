@@ -1,7 +1,5 @@
 """Test that ``hasys demo`` works without a terminal, finishes in time and leaves nothing behind."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

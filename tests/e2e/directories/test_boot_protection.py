@@ -1,7 +1,5 @@
 """Test that the jobs of a boot cannot change a replica, on machines with systemd."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

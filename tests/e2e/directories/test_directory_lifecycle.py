@@ -1,7 +1,5 @@
 """Test a replicated directory through a cold start with stray writes, group deletion and the removal of hasys."""
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

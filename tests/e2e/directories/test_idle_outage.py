@@ -1,7 +1,5 @@
 """Test the start of an idle replicated directory after all servers have lost power."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lab.shell import until

@@ -1,7 +1,5 @@
 """Test a directory below /usr with exclude patterns, and a single binary file, on a complete cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lab.cluster import group_manifest, group_of

@@ -1,7 +1,5 @@
 """Test ``hasys replica rebuild`` on a replicated directory, with a program that writes to it continuously."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

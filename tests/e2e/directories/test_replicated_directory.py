@@ -1,7 +1,5 @@
 """Test a replicated directory on a complete cluster, with a program that writes to it continuously."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Test that the hours and the rate limit of a manifest reach the worker, and that users see the progress."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Test that a running group changes to write-back mode, and what its client loses in a move and in a power loss."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lab.shell import until

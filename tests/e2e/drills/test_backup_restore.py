@@ -1,7 +1,5 @@
 """Test restores and drills from a backup on a real cluster, with the commands that an administrator types."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Test backups and restores with lost nodes, without a witness, in quorum mode and with a repository that hangs."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Test drills of the most common resources: replicated PostgreSQL and a systemd service that needs it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

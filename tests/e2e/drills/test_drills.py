@@ -1,7 +1,5 @@
 """Test that a drill starts Debian's PostgreSQL on the Standby without any effect on production."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

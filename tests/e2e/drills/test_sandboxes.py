@@ -1,7 +1,5 @@
 """Test the drills of a MariaDB that start from a backup or keep their sandbox."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

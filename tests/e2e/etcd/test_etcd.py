@@ -1,7 +1,5 @@
 """Test a cluster that stores its state in etcd, on real kernels. The etcd servers run on the cluster's machines."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

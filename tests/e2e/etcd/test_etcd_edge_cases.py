@@ -1,7 +1,5 @@
 """Test etcd maintenance operations and faults that are known to cause outages in other products."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

@@ -3,8 +3,6 @@
 The steps are those in docs/advanced/etcd.md.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test members that reach etcd over a separate network, so that an isolated member can still reach etcd."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

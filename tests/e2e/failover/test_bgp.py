@@ -1,7 +1,5 @@
 """Test addresses that are announced by BGP, with BIRD on n1, FRR on n2 and a router that has a long hold time."""
 
-from __future__ import annotations
-
 import json
 import socket
 import sys

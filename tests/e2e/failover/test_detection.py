@@ -1,7 +1,5 @@
 """Test that a client sees a failover after the configured heartbeat interval times the number of misses."""
 
-from __future__ import annotations
-
 import json
 import time
 

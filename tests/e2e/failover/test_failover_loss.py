@@ -3,8 +3,6 @@
 The fixture ``scenario`` asserts that two nodes never serve at the same time.
 """
 
-from __future__ import annotations
-
 import re
 import time
 

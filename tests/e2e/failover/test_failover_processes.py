@@ -3,8 +3,6 @@
 Some faults must cause no outage and others must cause a failover. Two nodes must never serve at the same time.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Test power fencing: a lost node with a frozen guard is switched off before its programs start elsewhere."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

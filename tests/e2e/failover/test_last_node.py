@@ -1,7 +1,5 @@
 """Test successive failures of three voters while clients write (docs/guides/service-down.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest, group_of

@@ -3,8 +3,6 @@
 The duration of the failover depends on the host's cores, so ``python -m bench.scale --failover`` measures it.
 """
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -4,8 +4,6 @@ A text without a code is translated only if it happens to match a template, so a
 Korean output. The tests provoke situations on one cluster, and check all that the API then returns.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

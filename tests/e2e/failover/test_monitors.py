@@ -1,7 +1,5 @@
 """Test each monitor feature on a complete cluster, with real processes, ports, mounts and addresses."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Test real nodes that have lost their majority: what still works, and how a quorum override starts and ends."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Test placement rules with real agents: a follower moves with its anchor, and two groups exchange their nodes."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test on three real nodes when groups move automatically and when they wait. Each test applies its own groups."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Test that a PostgreSQL on three servers changes its mode, switches over and fails over while a client writes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that the settings of a PostgreSQL reach every server, apply in a safe order, and survive a failover."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

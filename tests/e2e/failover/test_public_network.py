@@ -4,8 +4,6 @@ Each test names its row of the failure matrix. The fixture ``scenario`` asserts 
 for the address.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

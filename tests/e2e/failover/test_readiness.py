@@ -1,7 +1,5 @@
 """Test that anything a Standby lacks to run a group is reported before a failover needs it (A30)."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lab.cluster import CommandFailed, address_manifest, application_manifest, group_manifest, group_of

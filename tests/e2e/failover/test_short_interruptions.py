@@ -1,7 +1,5 @@
 """Test that a replicated directory and PostgreSQL keep their processes through a switch reboot and a stun."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

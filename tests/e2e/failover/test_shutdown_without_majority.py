@@ -1,7 +1,5 @@
 """Test that a program saves its state when its server shuts down without a majority, as it would without hasys."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

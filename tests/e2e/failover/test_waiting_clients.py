@@ -1,7 +1,5 @@
 """Test that clients which wait for a response, and send nothing, are reset when their address moves."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import socket

@@ -1,7 +1,5 @@
 """Test that no client is refused while a service that listens late moves to another node (J9)."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

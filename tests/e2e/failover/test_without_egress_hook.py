@@ -1,7 +1,5 @@
 """Test a cluster in which one node filters its addresses without the netdev egress hook."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

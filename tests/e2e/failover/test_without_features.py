@@ -1,7 +1,5 @@
 """Test an installation from which hasys/features and hasys/manager were deleted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test a farm of three nodes from the clients' point of view, through every kind of node fault (E1, E2)."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter

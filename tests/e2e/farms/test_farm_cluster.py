@@ -1,7 +1,5 @@
 """Test a farm on three complete nodes: all nodes serve, and every client is answered even after a node dies."""
 
-from __future__ import annotations
-
 import re
 import sys
 

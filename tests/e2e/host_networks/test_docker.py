@@ -1,7 +1,5 @@
 """A container with ports published on the virtual IPs, under real Docker. Run with ``make host-networks``."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.host_networks.web_service import DIRECTORY, NODES, PORT, VIP, VIP6, WebService, boot

@@ -1,7 +1,5 @@
 """hasys behind real firewalld and ufw, on a cluster with a single network. Run with ``make host-networks``."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -3,8 +3,6 @@
 Run with ``make host-networks``.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.host_networks.web_service import GATEWAY, NODES, VIP, VIP6, WebService, address6, boot, doctor

@@ -1,7 +1,5 @@
 """A web server with two virtual IPs and a replicated directory, and the client's view of it."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Sequence

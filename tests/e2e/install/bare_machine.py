@@ -4,8 +4,6 @@ The host's files are not visible on such a machine, and everything written stays
 in a root shell and inherit nothing from the environment of this process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures that select the Debian releases and the packages for ``make install-test``."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

@@ -5,8 +5,6 @@ follows without a prompt and is not compared. ``TOKEN`` stands for the join toke
 that machine.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Capture the state of a machine in order to detect anything that an uninstalled program left behind."""
 
-from __future__ import annotations
-
 from tests.e2e.install.bare_machine import BareMachine
 
 _IGNORED_PATHS = (

@@ -1,7 +1,5 @@
 """Three bare machines of one Debian release with the addresses from the README, and a client."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
@@ -64,7 +62,7 @@ class MachineSet:
             try:
                 status = self.status(name)
                 group_status = group_of(status, group)
-            except (AssertionError, KeyError):  # The machine is still booting.
+            except AssertionError, KeyError:  # The machine is still booting.
                 return None
             return group_status if is_ready(status) and runs(status, group) and group_status["redundant"] else None
 

@@ -4,8 +4,6 @@ Lab machines cannot reach a package mirror, so each root file system contains a 
 new user's ``apt install`` would download, and none of those packages is installed.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Machines with hasys installed as it was before packages existed: a clone, ``make setup``, ``hasys install``."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The demo needs the namespaces and cgroups of the host, so it cannot run on a lab
 private mount namespace that hides the source tree. The files of the .deb exist only in that namespace.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Test migrating a cluster from a source installation to the package, node by node, without downtime."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator, Sequence

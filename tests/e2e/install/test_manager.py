@@ -1,7 +1,5 @@
 """Test the web manager as a systemd service on a fresh machine."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from pathlib import Path

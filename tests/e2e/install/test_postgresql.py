@@ -1,7 +1,5 @@
 """Run the commands of the manual verbatim: a database on a shared disk, and its failover."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path

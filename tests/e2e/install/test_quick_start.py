@@ -1,7 +1,5 @@
 """Follow the manual from three bare machines to a web page on a virtual IP, then upgrade and uninstall."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator, Mapping, Sequence

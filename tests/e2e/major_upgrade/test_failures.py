@@ -1,7 +1,5 @@
 """Test that an obstacle or a power loss during a major upgrade loses no row and leaves a database that serves."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

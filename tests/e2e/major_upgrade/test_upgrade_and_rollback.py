@@ -1,7 +1,5 @@
 """Test that a major upgrade keeps every row and setting, and that a rollback discards no write."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test logging in with Active Directory accounts against a real Samba domain controller."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

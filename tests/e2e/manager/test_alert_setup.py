@@ -1,7 +1,5 @@
 """Test that one command sets up email alerts that survive the loss of the manager's server."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Test that alerts are still sent, exactly once, when the manager dies together with its node."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -3,8 +3,6 @@
 The manager cannot rely on events for this, because a cluster that is down records none.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Protect the web manager, and judge it by what an HTTPS client and the recipient of its alerts see."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

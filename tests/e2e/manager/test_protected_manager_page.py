@@ -1,7 +1,5 @@
 """Protect the web manager in a browser, and follow the open page through a failover and the loss of the majority."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

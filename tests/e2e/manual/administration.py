@@ -1,7 +1,5 @@
 """Actions and checks that the tests of the guides to administration share."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

@@ -1,7 +1,5 @@
 """A real browser inside the lab, and the clicks that several pages about the web manager ask for."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -5,8 +5,6 @@ below those. It fails unless it takes all of these steps. tests/project/test_man
 of the guides belongs to a test.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import subprocess

@@ -1,7 +1,5 @@
 """Checks that the tests of the guides about data have in common."""
 
-from __future__ import annotations
-
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import until
 from tests.e2e.manual.reader import Reader
@@ -28,7 +26,7 @@ def wait_phase(servers: Servers, machine: str, group: str, phase: str) -> None:
     def has_phase() -> bool:
         try:
             status = servers.status(machine)
-        except (AssertionError, ValueError):  # The machine is still booting, or warns that it has no quorum.
+        except AssertionError, ValueError:  # The machine is still booting, or warns that it has no quorum.
             return False
         return bool(group_of(status, group)["phase"] == phase)
 

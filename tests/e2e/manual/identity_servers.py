@@ -1,7 +1,5 @@
 """The company's LDAP server and OpenID Connect provider, on the lab's client machine."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

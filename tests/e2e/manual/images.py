@@ -4,8 +4,6 @@ A page that only requires a package gets a layer in which that package is alread
 machine in every test would take most of the suite's time.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import shutil

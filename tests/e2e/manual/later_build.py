@@ -1,7 +1,5 @@
 """The package and the wheel of a later build, and the libraries that pip needs on a machine without internet access."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import re

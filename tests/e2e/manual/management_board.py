@@ -4,8 +4,6 @@ OpenIPMI's simulator runs on a machine of its own, so it stays reachable while t
 switch, and calls a program instead. That program asks this process over HTTP, inside the lab.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

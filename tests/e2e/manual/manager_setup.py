@@ -1,7 +1,5 @@
 """What a new administrator does first in an installed manager, in either language."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

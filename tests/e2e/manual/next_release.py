@@ -1,7 +1,5 @@
 """A mirror of Debian 13, from which the manual's Debian 12 servers can upgrade."""
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 import subprocess

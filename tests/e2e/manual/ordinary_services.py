@@ -3,8 +3,6 @@
 Only n1 is set up. The other server has the package with its default configuration.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 CLIENT_PACKAGES = (

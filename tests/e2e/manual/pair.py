@@ -1,7 +1,5 @@
 """Two Debian servers under the policy ``gateway``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.e2e.applications.shop import SHOP

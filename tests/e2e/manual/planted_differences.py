@@ -1,7 +1,5 @@
 """Six services on two identical servers, and fifty differences that can arise on the Standby."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 SOFTWARE = ("haproxy", "mariadb-server", "nginx", "openssl", "postgresql", "python3-venv", "redis-server")

@@ -1,7 +1,5 @@
 """Reproduce on a Debian machine the directories and units of other PostgreSQL installations."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import dataclass
 

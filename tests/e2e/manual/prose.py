@@ -1,7 +1,5 @@
 """Take the actions that a page describes in its prose, outside of its console blocks."""
 
-from __future__ import annotations
-
 import re
 from textwrap import dedent
 

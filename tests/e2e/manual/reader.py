@@ -1,7 +1,5 @@
 """Follow a page of the manual as its reader would: run each command verbatim and create each file."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -1,7 +1,5 @@
 """The example machines of the manual, as Debian servers in the lab."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
@@ -173,7 +171,7 @@ class Servers:
             try:
                 status = self.status(machine)
                 found = group_of(status, group)
-            except (AssertionError, KeyError):  # The machine is still booting.
+            except AssertionError, KeyError:  # The machine is still booting.
                 return None
             return found if is_ready(status) and runs(status, group) and has_standby(found) else None
 

@@ -6,8 +6,6 @@ backslash continues the command on the next line. The lines up to the next promp
 A block with a ``title`` is a file that the reader creates.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Run a command on a lab machine with a terminal, because many commands ask questions only on a terminal."""
 
-from __future__ import annotations
-
 import os
 import re
 import select

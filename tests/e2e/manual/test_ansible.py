@@ -1,7 +1,5 @@
 """Follow the guide to Ansible, with Debian's ansible-core and real SSH connections."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

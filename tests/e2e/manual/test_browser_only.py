@@ -3,8 +3,6 @@
 The terminal is used only for ``init``, ``join`` and ``manager install``. A MariaDB client judges each step.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Follow the manual's demo. It creates its own machines, so its commands run on this host."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

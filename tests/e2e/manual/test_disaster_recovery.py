@@ -91,7 +91,7 @@ def _wait_until_all_ready(servers: Servers, machine: str) -> None:
     def are_ready() -> bool:
         try:
             return is_ready(servers.status(machine))
-        except (AssertionError, ValueError):  # The machine has no quorum yet.
+        except AssertionError, ValueError:  # The machine has no quorum yet.
             return False
 
     until(are_ready, WAIT_SECONDS, "all nodes to be Ready", every=1)

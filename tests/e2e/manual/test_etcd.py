@@ -1,7 +1,5 @@
 """Follow the guide to etcd. Three etcd servers run on the lab's client machine, each with its own address."""
 
-from __future__ import annotations
-
 import re
 import signal
 import time

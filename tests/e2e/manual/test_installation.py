@@ -1,7 +1,5 @@
 """Follow the guides that install, upgrade and uninstall hasys, with the package and with pip."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

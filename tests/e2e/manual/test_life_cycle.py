@@ -5,8 +5,6 @@ server, restored from a backup and unprotected, and hasys is then purged. A clie
 row that was acknowledged must exist after each step.
 """
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Follow the guides that change the members of a cluster."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Follow the guides to operating a cluster. They share one cluster, which runs the manual's group ``web``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

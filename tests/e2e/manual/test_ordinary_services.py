@@ -1,7 +1,5 @@
 """Protect twenty Debian services that have no module, giving only the address, and cut the power of the Active."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest
@@ -37,7 +35,7 @@ class Trial:
             if service in self.remaining:
                 assert until(attempt, WAIT_SECONDS, command, every=1) if wait else attempt()
                 print(f"{machine}# {command}\n{outputs[-1][-2000:]}", flush=True)
-        except (AssertionError, TimeoutError):
+        except AssertionError, TimeoutError:
             journal = "\n".join(
                 self.servers[name].run(f"journalctl -u {service.unit} -n 12 -o cat", check=False).output
                 for name in ("n1", "n2")

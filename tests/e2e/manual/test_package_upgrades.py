@@ -1,7 +1,5 @@
 """Upgrade the packages of a protected MariaDB with plain apt and dpkg, on the Standby and on the Active."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -3,8 +3,6 @@
 MariaDB stays protected. A site with PHP cannot, and takes the other way that the guide describes.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reboot all members with ``hasys rolling``, and stop PostgreSQL in maintenance mode."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 
@@ -51,7 +49,7 @@ def _run_to_the_end(servers: Servers, name: str, arguments: str) -> list[str]:
             # At shutdown, systemd sends SIGSTOP to all processes. nsenter then stops itself and never reaps its child,
             # so the machine cannot finish its shutdown until the timeout has killed nsenter.
             status = servers[name].run("hasys rolling --status", check=False, timeout=STATUS_SECONDS)
-        except (LabError, ValueError, subprocess.SubprocessError):  # It is shutting down.
+        except LabError, ValueError, subprocess.SubprocessError:  # It is shutting down.
             return False
         return has_message(status.output, "cli_rolling.finished")
 

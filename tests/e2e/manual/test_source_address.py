@@ -1,7 +1,5 @@
 """Follow the guide that makes the virtual IP the source of a service's outgoing connections."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Let the real unattended-upgrades and needrestart upgrade MariaDB, PostgreSQL and a library on both servers."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.manual.servers import Servers

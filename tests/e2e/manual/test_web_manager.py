@@ -1,7 +1,5 @@
 """Follow the guides about the web manager, with a real browser. The tests share one cluster."""
 
-from __future__ import annotations
-
 import csv
 import io
 import re

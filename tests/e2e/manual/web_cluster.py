@@ -1,7 +1,5 @@
 """A cluster with the manual's group ``web``, which the tests of several short pages share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Run every test that proves a row of docs/development/matrix.md: ``python -m tests.e2e.matrix [pytest options]``."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """Re-export the fixtures of the lab's failover tests, which all rows of the matrix share."""
 
-from __future__ import annotations
-
 from tests.support.lab.fixtures import env, lab, scenario
 
 __all__ = ["env", "lab", "scenario"]

@@ -1,7 +1,5 @@
 """Disks for lab members that fill up, hang, or lose unsynced data at a power loss."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Parse the tables in matrix.md and features.md of docs/development, and find the tests marked with each row's ID."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Row 24 of the failover matrix: no decision depends on the wall clock."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import datetime

@@ -3,8 +3,6 @@
 Invariant S1 (never two holders) is asserted by the ``scenario`` fixture or at the end of the test.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -4,8 +4,6 @@ Each write sets a label of one resource to the next sequence number. The client 
 acknowledged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

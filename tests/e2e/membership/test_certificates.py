@@ -1,7 +1,5 @@
 """Test renewals and a CA replacement while clients write to a database and to a replicated directory."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

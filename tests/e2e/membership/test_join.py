@@ -1,7 +1,5 @@
 """Test forming a cluster from bare machines, adding a member and removing one, with the commands an operator types."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

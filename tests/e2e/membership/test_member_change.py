@@ -3,8 +3,6 @@
 The group must stay on its node, and the guards must discover stores that no ``node.yaml`` lists.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """Test three voters with eight observers, which only run groups. Each is a complete ``hasys node run`` (A24)."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

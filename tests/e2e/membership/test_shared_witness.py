@@ -1,7 +1,5 @@
 """Test one machine as the witness of several clusters, with real nodes."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 The second server has only libvirt and the bridge. A client commits numbers on one connection for as long as it lasts.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

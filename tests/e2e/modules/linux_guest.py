@@ -3,8 +3,6 @@
 The guest stores each number that it receives on its qcow2 disk, and then returns the number.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -3,8 +3,6 @@
 The layouts are those of Red Hat 9, except for Redis, whose single /etc/redis.conf is that of Red Hat 8.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

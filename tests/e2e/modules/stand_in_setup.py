@@ -1,7 +1,5 @@
 """Install the programs that stand in for commercial products on lab machines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.lab.instrumented import Cluster

@@ -4,8 +4,6 @@ The lab also verifies that no resource ever runs on two nodes at once. ``make mo
 these tests, which takes a long time.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test with a real MariaDB that its configuration moves with it, and that clients can reach it wherever it runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that the modules of the commercial databases reach a DR site. stand_ins/engine.py replaces each product."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from itertools import pairwise

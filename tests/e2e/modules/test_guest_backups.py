@@ -1,7 +1,5 @@
 """Back up and restore a real guest with PostgreSQL, whose file systems its agent freezes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Test drills of a libvirt guest, whose clone boots in the Standby's sandbox until its agent answers."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

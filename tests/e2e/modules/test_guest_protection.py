@@ -1,7 +1,5 @@
 """Test ``hasys protect GUEST`` as a new user would, with a database in the guest and a client that keeps a ledger."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

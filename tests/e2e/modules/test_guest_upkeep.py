@@ -1,7 +1,5 @@
 """Test a guest through the ordinary work on its host: preparing its disks, trouble with libvirt, and a shutdown."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test a KVM guest, which libvirt starts instead of hasys: it outlives libvirt, but a fence still stops it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

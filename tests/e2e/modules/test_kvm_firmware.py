@@ -1,7 +1,5 @@
 """Test that the UEFI variables and the TPM state of a guest move with it, with real OVMF and swtpm."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test planned moves of a Linux guest with real libvirt and QEMU, while a client writes over one TCP connection."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Lab machines have no route out of the lab. Each one serves the clouds' metadata address itself.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

@@ -4,8 +4,6 @@ The database runs on two fresh servers and is protected with one command. It is 
 a client writes a row every 5 ms. ``make modules`` runs these tests, which takes a long time.
 """
 
-from __future__ import annotations
-
 import itertools
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Install modules on servers that have Red Hat's layout and existing data, and upgrade a package with real dnf."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

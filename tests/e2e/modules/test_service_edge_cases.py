@@ -1,7 +1,5 @@
 """Test real-world service configurations that the agents of other products restart needlessly or fail to start."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

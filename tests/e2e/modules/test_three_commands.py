@@ -1,7 +1,5 @@
 """Test that three commands protect a Debian service on two servers that have only hasys and that service."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the Prometheus alerting rules with ``promtool``, which ``make monitoring`` installs."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

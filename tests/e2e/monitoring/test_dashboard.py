@@ -1,7 +1,5 @@
 """Run the queries of the Grafana dashboard and the alerts on a real Prometheus that scrapes the real exporter."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import urllib.request

@@ -1,7 +1,5 @@
 """Check the alerts and the dashboard of a real Prometheus that scrapes two real clusters while their servers fail."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import shutil

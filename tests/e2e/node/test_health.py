@@ -1,7 +1,5 @@
 """Test that an external load balancer (HAProxy) can route by the health endpoint of real nodes."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from pathlib import Path

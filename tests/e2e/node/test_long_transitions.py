@@ -1,7 +1,5 @@
 """Test with a real systemd that starts and stops outlast their timeouts while they make progress, and only then."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

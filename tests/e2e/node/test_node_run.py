@@ -1,7 +1,5 @@
 """Test ``hasys node run``, in particular what happens to its groups when it stops and no other node can take them."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import time

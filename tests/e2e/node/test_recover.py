@@ -1,7 +1,5 @@
 """``hasys recover`` on the last server, with a replicated directory and a PostgreSQL database, as clients see it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tarfile

@@ -1,7 +1,5 @@
 """Test remote administration: inventory, logs, support bundles and scheduled operations."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

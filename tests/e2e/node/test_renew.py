@@ -1,7 +1,5 @@
 """Test running ``hasys renew`` on every machine at once, as after an upgrade of all machines."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test ``hasys config set`` for the keys of node.yaml, under both supervisors, while a client is served."""
 
-from __future__ import annotations
-
 import json
 import signal
 import time

@@ -1,7 +1,5 @@
 """Test hasys as operators run it: installed by ``hasys install --start``, with each process a real systemd service."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

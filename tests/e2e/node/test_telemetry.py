@@ -1,7 +1,5 @@
 """Test how a failover on real nodes is reported afterwards: its timeline and the metrics of a surviving node."""
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """A copy of the source whose C extension and libraries need nothing newer than glibc 2.28."""
 
-from __future__ import annotations
-
 import compileall
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Test hasys against a real glibc 2.28, which every Python process of these tests gets through that glibc's loader."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

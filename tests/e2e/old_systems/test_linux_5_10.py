@@ -1,7 +1,5 @@
 """Run the kernel tests of replicated directories in a Debian 11 guest."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

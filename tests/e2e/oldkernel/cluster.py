@@ -1,7 +1,5 @@
 """A cluster of two Debian 11 guests under systemd and a witness on the host, with a client that keeps writing."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import socket

@@ -1,7 +1,5 @@
 """Debian 11 guests that boot systemd in one of its three cgroup modes."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

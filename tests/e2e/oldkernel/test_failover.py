@@ -1,7 +1,5 @@
 """Failover on Debian 11 with cgroup v1 and v2: the address never has two holders, and no write is lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """One Debian 11 guest in each cgroup mode, without a cluster."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 The files that they claim to provide are those of the Debian machine on which dnf runs.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

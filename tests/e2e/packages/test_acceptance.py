@@ -4,8 +4,6 @@
 another Python for it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -4,8 +4,6 @@ Debian 11 stands in for the distributions that need hasys-python, and Debian 12 
 one cluster, because the only voter of a cluster is not restarted by an upgrade.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import platform

@@ -3,8 +3,6 @@
 ``make promotable`` runs this. The limits on the loss of acknowledged writes are in docs/advanced/ocf-promotable.md.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import signal

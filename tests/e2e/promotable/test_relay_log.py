@@ -1,7 +1,5 @@
 """Test that MariaDB loses no commit that a Standby has acknowledged but not applied, or that only the primary has."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 

@@ -1,7 +1,5 @@
 """Test that no drain, failover or recovery silently discards writes that only the primary has."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

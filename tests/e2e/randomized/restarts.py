@@ -3,8 +3,6 @@
 Within 10 s of each stop signal, every member must be ready and the group must be redundant. The test needs root.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import signal

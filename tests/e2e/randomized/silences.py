@@ -5,8 +5,6 @@ Active, and every third time the leader. Every drop after the first therefore fo
 outage that the client sees must not exceed the failover bound in the preceding status.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

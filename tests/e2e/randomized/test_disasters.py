@@ -1,7 +1,5 @@
 """Run a few rounds of ``make disasters`` with fixed seeds (A25)."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

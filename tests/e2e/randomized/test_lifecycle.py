@@ -1,7 +1,5 @@
 """Run a short, fixed part of the lifecycle test. ``make lifecycle`` runs random steps on every topology."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """Test the errors for a virtual IP that is already in use or that names an interface by its alternative name."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest, group_of

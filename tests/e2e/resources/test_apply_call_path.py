@@ -1,7 +1,5 @@
 """Test that docs/development/architecture/apply.md describes the call path that an apply really takes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

@@ -3,8 +3,6 @@
 Within one group, the change causes no outage. Between groups, two nodes never hold them at the same time.
 """
 
-from __future__ import annotations
-
 import time
 
 import pytest

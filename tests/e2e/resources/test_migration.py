@@ -1,7 +1,5 @@
 """Test the migration of an Application with a counter that lives in memory, in place of a virtual machine."""
 
-from __future__ import annotations
-
 import json
 import sys
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Run a short form of ``make modules``: modules are installed under systemd, and survive a power loss or a move."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

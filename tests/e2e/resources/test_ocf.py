@@ -1,7 +1,5 @@
 """Test Debian's OCF resource agents in a cluster, as a client sees them."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Run an imported Pacemaker configuration in a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Compare the nodes of imported groups with the choice of Pacemaker's scheduler, which here works on a file."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

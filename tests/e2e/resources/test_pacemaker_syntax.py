@@ -1,7 +1,5 @@
 """Compare the parser of the crm syntax with crmsh, which here works on a file and contacts no cluster."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

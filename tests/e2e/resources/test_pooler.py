@@ -1,7 +1,5 @@
 """Test that the clients of a pooler stay connected while its database switches over."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lab.shell import LabError, until

@@ -1,7 +1,5 @@
 """Test promotable OCF resources with Debian's agents for Redis and MariaDB."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that no outage makes an outdated instance of a promotable OCF resource the primary."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lab.cluster import CommandFailed

@@ -1,7 +1,5 @@
 """Protect a service that has no module on machines with systemd, and return it to systemd."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -3,8 +3,6 @@
 Each machine has its own loop device on one image. A boot service adds the WWID and the link that a LUN would have.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Test that neighbors which ignore gratuitous ARP and unsolicited advertisements follow a virtual IP."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -3,8 +3,6 @@
 ``HASYS_SDK=DIRECTORY`` uses the packages of an earlier version, to check that programs keep working without a rebuild.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Run a short form of ``make databases``: one power loss of a PostgreSQL server on a shared disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs import proves

@@ -1,7 +1,5 @@
 """Test a disk that cannot be unmounted, on a reachable node and on an isolated one (S1b)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Test that a shared disk with a web server on it is mounted only on the Active, through any fault (B3)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path

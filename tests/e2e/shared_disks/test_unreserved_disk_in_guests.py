@@ -1,7 +1,5 @@
 """Virtual machines fail over a shared disk without reservations only when its last holder is known to be off."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A user-space NFS server and client from Debian, running in a private network namespace."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test that Samba's client and WINS server find a group's NetBIOS name at its address, and nowhere else."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Test a failover while an NFS client is writing to an open file (D9)."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Test Samba clients during a failover of the group that holds their files (D9)."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

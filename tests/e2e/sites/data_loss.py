@@ -1,7 +1,5 @@
 """Recognize the data loss that ``hasys site recover`` announces."""
 
-from __future__ import annotations
-
 import re
 
 from hasys.cli.output.site_takeover_forecast import LOST_AFTER

@@ -3,8 +3,6 @@
 When the primary site loses power, the actual data loss must match the reported loss.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

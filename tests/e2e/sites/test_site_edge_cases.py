@@ -1,7 +1,5 @@
 """Test situations that users with a second data center run into and that other products handle badly (A25)."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Test that PostgreSQL moves to the recovery site and back while a client writes, without losing a commit."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

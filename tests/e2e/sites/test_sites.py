@@ -1,7 +1,5 @@
 """Test that a remote site takes over on one command after the primary site loses power, and its return (A25)."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -3,8 +3,6 @@
 The primary site must be unaffected, and the status must report the lag.
 """
 
-from __future__ import annotations
-
 import json
 import time
 

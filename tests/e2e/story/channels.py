@@ -1,7 +1,5 @@
 """One reader for each way in which an administrator learns what has happened."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Callable, Iterable, Mapping

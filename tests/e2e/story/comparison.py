@@ -1,7 +1,5 @@
 """Compare what a channel of hasys says with what the test did and the client saw. Times are seconds since 1970."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter

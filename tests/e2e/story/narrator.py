@@ -1,7 +1,5 @@
 """Take the steps of a story, and collect every disagreement between a channel and the truth."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What an administrator's devices get from the manager: mail, syslog records and the page's live state."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """A cluster with one service, its client and a manager, and the record of what the test has done to them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager

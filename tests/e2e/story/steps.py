@@ -1,7 +1,5 @@
 """The ordinary events in the life of a cluster. Each step causes one, and returns what hasys must then tell."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Test that the comparison accepts a true account of a failover, and finds each kind of false one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test a pair of which one member is too old to report what it observes without a leader."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

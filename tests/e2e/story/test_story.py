@@ -1,7 +1,5 @@
 """Test that every channel tells the true story of ordinary events, in each kind of cluster (``make story``)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that every channel tells the true story of the README's pair while one server is off, and after its return."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

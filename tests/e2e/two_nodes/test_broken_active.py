@@ -1,7 +1,5 @@
 """Test a pair whose Active is only half broken, while clients write to a directory and to PostgreSQL."""
 
-from __future__ import annotations
-
 import re
 import sys
 import sysconfig

@@ -1,7 +1,5 @@
 """Test a pair whose Active loses a disk while it has a volume. DRBD is a fake, and both replicas are one image."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

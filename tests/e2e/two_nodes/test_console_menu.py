@@ -1,7 +1,5 @@
 """Test ``hasys menu`` through a real terminal, on two nodes that systemd runs."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Damage the files of hasys on one of two servers under the policy ``gateway``, while a client writes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Damage the replica of the last Active of two servers under the policy ``gateway``, during a power outage."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

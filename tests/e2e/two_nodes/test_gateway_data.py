@@ -3,8 +3,6 @@
 Every test compares the requests that the clients saw acknowledged with the data on the nodes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

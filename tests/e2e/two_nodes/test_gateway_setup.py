@@ -1,7 +1,5 @@
 """Test how ``hasys init`` and ``hasys doctor`` test a router. The commands run on a lab machine, never on the host."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

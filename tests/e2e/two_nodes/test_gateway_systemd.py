@@ -1,7 +1,5 @@
 """Test the life cycle of a pair under the policy ``gateway`` on machines with systemd and only one network."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

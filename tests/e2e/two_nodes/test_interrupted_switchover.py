@@ -1,7 +1,5 @@
 """Test that the README's pair keeps serving if a server loses power while a switchover stops its groups."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

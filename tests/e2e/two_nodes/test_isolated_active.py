@@ -1,7 +1,5 @@
 """Test an Active under ``arbiter`` whose networks fail while its shared disk keeps its locks valid."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

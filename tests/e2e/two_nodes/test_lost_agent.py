@@ -1,7 +1,5 @@
 """Test that a crashed service with replicated data leaves an Active whose agent cannot run."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

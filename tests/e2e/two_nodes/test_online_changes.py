@@ -1,7 +1,5 @@
 """Restart groups and change their addresses, while clients write to a directory and to PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Test that one command puts the data of the losing server back into service, and that another returns from there."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

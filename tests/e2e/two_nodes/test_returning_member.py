@@ -1,7 +1,5 @@
 """Test that a member which has served without a survivor is neither replaced nor doubled before an operator chooses."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test changes of the detection time on two nodes while a client writes, and changes while the peer is down."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that the last running member is a working cluster, while clients write to a directory and a database."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

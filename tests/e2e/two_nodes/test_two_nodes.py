@@ -4,8 +4,6 @@ The tests cover the rows of docs/guides/two-servers.md. The last test lets two n
 learned the wrong one, so no test may come after it.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ Both nodes may serve while the link is cut, so only the rows with
 an intact link check for two holders.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -5,8 +5,6 @@ that each machine can lose the disk separately. Both devices work on the same pa
 page caches.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

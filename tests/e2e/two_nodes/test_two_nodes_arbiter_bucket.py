@@ -1,7 +1,5 @@
 """Test two nodes whose arbiter is a bucket on a server of the lab. ``make arbiter`` uses real storage servers."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test adding and removing the third voter and changing the policy, while clients write (two-nodes-changes.md)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test a replicated directory on two nodes without a witness: the last primary continues, and its peer waits for it."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

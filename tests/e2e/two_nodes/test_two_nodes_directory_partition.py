@@ -3,8 +3,6 @@
 Either an arbiter disk decides which node continues, or both nodes write.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

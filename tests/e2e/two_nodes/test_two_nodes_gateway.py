@@ -4,8 +4,6 @@ The tests cover the table of failures in docs/reference/two-node-policies.md.
 The router is also the default gateway of both nodes.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

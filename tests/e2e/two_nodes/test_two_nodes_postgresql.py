@@ -1,7 +1,5 @@
 """Test replicated PostgreSQL on two nodes without a witness, while a client commits a row every few milliseconds."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Test the replacement of a lost node of a two-node cluster, while clients write to a directory and a database."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable

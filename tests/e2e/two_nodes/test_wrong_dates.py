@@ -1,7 +1,5 @@
 """Test that a pair serves, moves its group and names the clock while a server's date is wrong by years."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -3,8 +3,6 @@
 These tests measure availability. tests/e2e/upgrade/test_upgrade_data.py checks the data.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import time

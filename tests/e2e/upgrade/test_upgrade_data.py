@@ -4,8 +4,6 @@ The old version creates everything. Clients write throughout, and every acknowle
 step.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -10,8 +10,6 @@ checks against the guest's kernel. These settings may appear among the servers:
 ``run`` continues until it is killed. Its rules then remain, as when an agent is killed. ``stop`` acts as a later agent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -4,8 +4,6 @@ They run on User Mode Linux, or under QEMU where that does not boot. Both kernel
 file system that other guests share with the host has no labels, so each of these has a labeled ext4 disk.
 """
 
-from __future__ import annotations
-
 import ctypes
 import signal
 import sys

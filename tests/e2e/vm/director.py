@@ -1,7 +1,5 @@
 """Guests that run an IPVS director, with its real servers and clients."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import socket

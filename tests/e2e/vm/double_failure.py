@@ -1,7 +1,5 @@
 """A writer on a DRBD volume, and rounds in which the Active loses first its replication link and then its power."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A cluster whose nodes are guests with a DRBD volume."""
 
-from __future__ import annotations
-
 import json
 import sys
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Guests that run DRBD."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -6,8 +6,6 @@ the observer run on the host. The guests, the witness and the observer share a b
 process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import ipaddress

@@ -5,8 +5,6 @@ further argument, no supervisor keeps the watchdog device open. Each incarnation
 DIRECTORY/deaths.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -3,8 +3,6 @@
 The nodes are guests, and the witness runs on the host.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

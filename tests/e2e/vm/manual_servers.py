@@ -5,8 +5,6 @@ names. The witness and all other machines are ordinary namespace machines. Witho
 Linux.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The processes of the node are forked from one that has already imported hasys, b
 CPU time without KVM. ``PADDING`` reserves space for their command lines.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,8 +4,6 @@ The program starts the resources in order, and creates /run/started. When /run/f
 as a killed agent would, runs the guard's fence to completion, and creates /run/fenced.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Without KVM and on a busy host, a TLS handshake in a guest can take that long.
 ``python -m tests.e2e.vm.patient ARGS...`` runs ``hasys ARGS...`` with these timeouts.
 """
 
-from __future__ import annotations
-
 import sys
 
 from hasys.store.log import peer_connection_acceptor, transport

@@ -3,8 +3,6 @@
 The value is a directory for ``find``, and otherwise a disk as JSON. The result is printed as one line of JSON.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from unittest.mock import patch

@@ -6,8 +6,6 @@ The driver always has a permit, like that of a node which was paused and has not
 result as one line of JSON.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

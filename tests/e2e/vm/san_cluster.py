@@ -1,7 +1,5 @@
 """A cluster whose nodes are guests on a SAN, with a manifest that does not mention reservations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path

@@ -3,8 +3,6 @@
 The LUN has a volume group with one logical volume for each file system. A pair has a second LUN for its arbiter.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

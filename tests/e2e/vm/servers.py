@@ -3,8 +3,6 @@
 The witness, the client and all other machines are ordinary namespace machines.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -3,8 +3,6 @@
 The export remains after ``start``, as when an agent is killed. ``stop`` acts as a later agent.
 """
 
-from __future__ import annotations
-
 import anyio
 from anyio.lowlevel import checkpoint
 

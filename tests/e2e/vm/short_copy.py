@@ -3,8 +3,6 @@
 COMMAND is that of the node step ``stage_part``. With ``die``, the process is killed before it has recorded the chunk.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

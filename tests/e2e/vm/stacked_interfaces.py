@@ -5,8 +5,6 @@ Linux cannot lose their carrier. The cards under test are therefore veth devices
 another network namespace of the guest. The host needs no VLAN support, because the observer tags its own frames.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 import json

@@ -7,8 +7,6 @@ A client sends one step as a JSON list: ``hasys`` or a module name, followed by 
 the step, and then the exit status on a separate line.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

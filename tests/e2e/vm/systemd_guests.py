@@ -1,7 +1,5 @@
 """Guests that run systemd and keep /etc and /var across a power cut, so that a volume comes back automatically."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

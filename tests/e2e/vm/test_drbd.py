@@ -3,8 +3,6 @@
 Run with ``make vm-test``. There is no cluster: grants decide which node may use the volume, and other tests cover them.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Run with ``make vm-test``. The tests run in this order on one cluster, so each inherits the effects of the previous one.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

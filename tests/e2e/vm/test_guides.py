@@ -3,8 +3,6 @@
 The tests share one cluster, because its guests are slow to start. Each test leaves the cluster without groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

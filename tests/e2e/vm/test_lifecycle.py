@@ -1,7 +1,5 @@
 """The life-cycle test on DRBD: ``HASYS_MINUTES=30 HASYS_SEED=1 make vm-test ARGS="-k lifecycle"``."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

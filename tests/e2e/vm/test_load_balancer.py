@@ -5,8 +5,6 @@ and the two real servers run on the host. Each server has its own network namesp
 address on ``lo``, as the manual describes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

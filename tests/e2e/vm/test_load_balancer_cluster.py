@@ -3,8 +3,6 @@
 Run with ``make vm-test``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

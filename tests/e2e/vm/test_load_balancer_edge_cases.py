@@ -3,8 +3,6 @@
 Run with ``make vm-test``.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import socketserver

@@ -1,7 +1,5 @@
 """Load balancing with NAT, tunneling and UDP, set up as the manual describes. Run with ``make vm-test``."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections import Counter

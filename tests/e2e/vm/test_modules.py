@@ -5,8 +5,6 @@ Debian's packages replace the servers of the lab (tests/e2e/vm/servers.py). The 
 those of ``make modules``.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

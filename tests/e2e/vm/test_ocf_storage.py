@@ -4,8 +4,6 @@ Run with ``make vm-test``. The drivers run in one guest without a cluster (tests
 client is ``qemu-io`` on the host.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shutil

@@ -1,7 +1,5 @@
 """``hasys protect`` recognizes a logical volume on a multipath LUN, and ``hasys unprotect`` returns it writable."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

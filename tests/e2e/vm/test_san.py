@@ -3,8 +3,6 @@
 Run with ``make vm-test``. The drivers run without a cluster (tests/e2e/vm/san.py).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

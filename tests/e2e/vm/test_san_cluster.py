@@ -1,7 +1,5 @@
 """A whole cluster on a SAN, as a pair with an arbiter and with a witness. Run with ``make vm-test``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """hasys in guests with SELinux enforcing or with AppArmor. Run with ``make selinux``."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import time

@@ -5,8 +5,6 @@ test moves the disk and the address itself. The client is a separate guest, beca
 can deadlock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

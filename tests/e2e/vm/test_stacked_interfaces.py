@@ -4,8 +4,6 @@ One group has an IPv4 and an IPv6 address on each of these interfaces. ``HASYS_E
 filter for kernels without the netdev egress hook.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing

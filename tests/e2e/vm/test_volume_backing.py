@@ -3,8 +3,6 @@
 Run with ``make vm-test``. tests/e2e/vm/volume_harness.py describes the setup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

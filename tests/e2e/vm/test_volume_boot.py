@@ -3,8 +3,6 @@
 Run with ``make vm-test``. tests/e2e/vm/systemd_guests.py describes the setup.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

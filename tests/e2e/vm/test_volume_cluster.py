@@ -4,8 +4,6 @@ Run with ``make vm-test``. The guests have no systemd, because it would take min
 steps of the volume's service instead. tests/e2e/vm/test_volume_boot.py covers the service itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

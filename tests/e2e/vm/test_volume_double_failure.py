@@ -1,7 +1,5 @@
 """D1: the Active of a DRBD volume loses its replication link, and then its power. Run with ``make vm-test``."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """D1: waiting for the record after a lost DRBD connection causes no outage. Run with ``make vm-test``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

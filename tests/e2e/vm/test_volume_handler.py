@@ -3,8 +3,6 @@
 There is no cluster, so this also runs where guests are too slow for one.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

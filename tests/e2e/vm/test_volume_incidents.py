@@ -1,7 +1,5 @@
 """D1: incidents that users of DRBD have reported with other cluster managers. Run with ``make vm-test``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Run with ``make vm-test``. MariaDB is installed into the root file system of the
 sources.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 

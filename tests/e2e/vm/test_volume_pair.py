@@ -1,7 +1,5 @@
 """D1: a DRBD volume on two servers without a witness. Run with ``make vm-test``."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The record of releases on a DRBD volume survives a real power cut. Run with ``make vm-test``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

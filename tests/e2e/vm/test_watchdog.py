@@ -3,8 +3,6 @@
 Run with ``make vm-test``. The tests use one guest without a cluster, and the guard of ``tests/e2e/vm/holder.py``.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator

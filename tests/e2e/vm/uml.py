@@ -5,8 +5,6 @@ of ``vmlab.qemu.Guest`` and boots from the same root file system. Its disks are 
 watchdog is softdog.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

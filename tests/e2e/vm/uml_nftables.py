@@ -4,8 +4,6 @@ Modules built from Debian's kernel source of the same version are compatible. Th
 minute, and runs only once.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -5,8 +5,6 @@ whole state, so the guest panics at its first process. The library pads the stat
 saving, because no process of a guest has the host's permission to use them.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

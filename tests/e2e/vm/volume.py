@@ -4,8 +4,6 @@ It prints one line of JSON. The volume stays mounted after ``start``, as when an
 later agent.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

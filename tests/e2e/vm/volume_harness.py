@@ -4,8 +4,6 @@ The commands run on the host, and their steps run in two guests as agents would 
 (tests/e2e/vm/volume.py) substitutes for a group.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import sys

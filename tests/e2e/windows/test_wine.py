@@ -3,8 +3,6 @@
 The tests share one cluster and follow docs/advanced/windows.md.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

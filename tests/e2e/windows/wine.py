@@ -1,7 +1,5 @@
 """A lab machine that stands in for a Windows PC. It runs a copy of the Wine prefix that tools/wine.sh has built."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tempfile

@@ -1,7 +1,5 @@
 """Provide a three-member cluster on loopback, with real gRPC and TLS and an in-memory engine."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

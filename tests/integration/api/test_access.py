@@ -1,7 +1,5 @@
 """Test authorization: every cell of the permission table, and the data that must stay hidden from a user."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from functools import reduce
@@ -203,7 +201,7 @@ async def outcome_of(authorizer: Authorizer, caller: Caller, call: str, request:
             await method.serve(request, CallContext(caller, None))
     except ElevationRequired:
         return "after confirmation"
-    except (Denied, Invalid):
+    except Denied, Invalid:
         return "denied"
     except NotFound:  # the empty response is not a visible object
         pass

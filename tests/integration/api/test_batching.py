@@ -1,7 +1,5 @@
 """Test how the server batches concurrent write calls, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from selectors import SelectSelector

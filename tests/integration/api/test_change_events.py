@@ -1,7 +1,5 @@
 """Test that a configuration change produces an event with the actor, the diff and the previous manifest."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.kinds import Ref

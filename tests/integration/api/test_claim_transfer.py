@@ -3,8 +3,6 @@
 The apply is validated against the resulting state, and the claim is never active on two nodes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

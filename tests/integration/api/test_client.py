@@ -1,7 +1,5 @@
 """Test the API client: server selection, failover between servers, safe retries and error reporting."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Tests for who can store the record of a multi-step command, and when."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.errors import TooLarge

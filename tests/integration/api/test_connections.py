@@ -1,7 +1,5 @@
 """Test connection age and stream limits, and how agents watch and reconnect as the cluster grows."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import aclosing

@@ -3,8 +3,6 @@
 Only the node that holds the group can become the primary, and only the primary can change the set.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.v1 import api_pb2, store_pb2

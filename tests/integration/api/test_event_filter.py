@@ -3,8 +3,6 @@
 A client that resumes from a cursor receives the events that it missed, or the number that were discarded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """Test the gRPC health service, from which probes and load balancers learn which members serve calls."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

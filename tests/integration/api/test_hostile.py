@@ -3,8 +3,6 @@
 None of them may change the stored state.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

@@ -1,7 +1,5 @@
 """Test the metadata with which a manager names the user that it impersonates."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_user

@@ -1,7 +1,5 @@
 """Test that a linearizable read waits for a majority to confirm the leader, and a stale read does not."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

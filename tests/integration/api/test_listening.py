@@ -1,7 +1,5 @@
 """Test that the server binds all its addresses, also those that appear later, and fails on a port in use."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test a newly elected leader that has not yet received the nodes' interfaces."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

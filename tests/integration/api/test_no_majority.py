@@ -3,8 +3,6 @@
 Writes are refused immediately, and each member serves the status from its local state.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Test that a request about a node is answered by that node, through any server, with or without a leader."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import select

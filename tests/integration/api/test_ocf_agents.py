@@ -1,7 +1,5 @@
 """Test the RPCs that list and describe a node's OCF agents."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

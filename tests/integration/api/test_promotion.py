@@ -1,7 +1,5 @@
 """Test changes to the shared state of a promotable OCF resource."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.kinds import Ref

@@ -1,7 +1,5 @@
 """Test that a removed member stops serving and that the other members reject its certificate."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that a request that is retried after a lost response is applied once and never reported as failed."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

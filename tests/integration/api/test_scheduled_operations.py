@@ -1,7 +1,5 @@
 """Test how the server validates and stores operations that have a start or end time."""
 
-from __future__ import annotations
-
 import re
 import time
 

@@ -1,7 +1,5 @@
 """Test the API end to end on loopback, with real gRPC and TLS and an in-memory engine."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import fields
 

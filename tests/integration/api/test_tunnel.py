@@ -1,7 +1,5 @@
 """Test the API tunnel. To gRPC's TLS, an expired certificate looks the same as a clock that is ahead."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import shutil

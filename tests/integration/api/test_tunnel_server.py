@@ -1,7 +1,5 @@
 """Test the socket of the API tunnel's private server."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import stat

@@ -1,7 +1,5 @@
 """Test the rounds of two nodes on a file and on a bucket: late writes, caches, restarts and the child process."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Test how ``hasys init`` and ``hasys doctor`` accept and refuse a share or a bucket as the arbiter."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Test links and extended attributes in CP949, which restic 0.14 alters."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test which secrets a node stores for a repository, with the real restic."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

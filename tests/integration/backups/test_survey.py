@@ -1,7 +1,5 @@
 """Test which changes to real files count as a mass change."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Test how the Ansible collection runs the ``hasys`` command."""
 
-from __future__ import annotations
-
 import os
 import runpy
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for showing, renewing and issuing certificates with ``hasys cert``."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import re

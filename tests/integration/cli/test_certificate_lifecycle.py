@@ -1,7 +1,5 @@
 """Tests of renewals and of a CA replacement with real stores, clients and a web manager's connection."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

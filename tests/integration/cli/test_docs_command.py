@@ -1,7 +1,5 @@
 """Tests for ``hasys docs``. Every page that a message refers to must be available in an installation."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

@@ -1,7 +1,5 @@
 """Tests that run commands against a real server on loopback, with the directories that ``hasys init`` wrote."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

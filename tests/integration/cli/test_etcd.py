@@ -1,7 +1,5 @@
 """Tests that create, change, back up and restore a cluster on a real etcd, using only the CLI."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import stat

@@ -1,7 +1,5 @@
 """Test the settings that make imports cheaper. They apply to a whole interpreter, so each test starts its own."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests for ``hasys init``. The other components can load what it writes, and it writes nothing when it refuses."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import ssl

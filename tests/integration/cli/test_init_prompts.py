@@ -1,7 +1,5 @@
 """Tests for interactive ``hasys init``, which validates each answer as it does the corresponding option."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for the signals and the lost output of a multi-step command, in a real process."""
 
-from __future__ import annotations
-
 import os
 import pty
 import signal

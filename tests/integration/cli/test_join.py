@@ -1,7 +1,5 @@
 """Tests for ``hasys join`` with a real join server on loopback. A join is atomic, and a token admits one machine."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

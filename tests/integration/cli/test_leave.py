@@ -1,7 +1,5 @@
 """Tests for ``hasys leave``, which reports every obstacle before it changes anything."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for properties of all commands: exit statuses, one-line errors and fast startup."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests with real stores for a web manager that enrolls with a token, acts on behalf of a user and is revoked."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Tests for ``hasys manager``, which enrolls a web manager with a single-use token and revokes it."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -1,7 +1,5 @@
 """The first result of the manual's search answers an administrator's question, in English and in Korean."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for ``hasys member``, ``backup`` and ``restore`` with real stores that are killed, wiped, added and removed."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests for the files that ``hasys member`` keeps and the messages that it prints when a response is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests for ``hasys module``, which turns a few parameters into objects and changes nothing without confirmation."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Test the check of the directories that ``hasys apply`` adds to a running group."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test how ``hasys config set`` edits node.yaml, and what it leaves behind when a change fails or is interrupted."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

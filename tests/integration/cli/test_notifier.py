@@ -1,7 +1,5 @@
 """Tests for the ``hasys manager notifier`` commands that need no cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

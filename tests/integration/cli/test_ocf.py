@@ -1,7 +1,5 @@
 """Test ``hasys ocf``, and the check of OCF resources in ``hasys apply``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -3,8 +3,6 @@
 Everything else must work without these libraries.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """Test how an agent saves the steps of a policy change, and how the saved mode overrides node.yaml."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

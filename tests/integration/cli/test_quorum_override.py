@@ -1,7 +1,5 @@
 """Tests for quorum overrides: which user may start one, on which machine, and after which warning."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast

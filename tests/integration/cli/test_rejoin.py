@@ -1,7 +1,5 @@
 """Tests that a member that lost its disk rejoins under the same name with a token. The stores are real."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that a server other than the first can replace members. Each machine has its own cluster directory."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from dataclasses import replace

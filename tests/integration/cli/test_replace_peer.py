@@ -1,7 +1,5 @@
 """Test the replacement of a two-node cluster's lost node with real stores. A stub stands for the survivor's guard."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

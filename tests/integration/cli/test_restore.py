@@ -1,7 +1,5 @@
 """Test ``hasys backup`` and ``hasys restore`` with real stores, without moving any directory by hand."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for ``hasys version`` and for the checks of Python and the libraries in ``hasys doctor``."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

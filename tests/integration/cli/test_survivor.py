@@ -1,7 +1,5 @@
 """Test with real stores that a survivor accepts changes and the others rejoin. A stub stands for its guard."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import aclosing
 from pathlib import Path

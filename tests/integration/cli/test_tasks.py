@@ -1,7 +1,5 @@
 """Tests with real stores for tasks: who may start and see them, approval, and work without a majority."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for EUC-KR terminals, which must display the output of hasys and whose input must be storable."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

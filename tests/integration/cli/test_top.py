@@ -1,7 +1,5 @@
 """Tests for ``hasys top`` (A21) on an 80x24 terminal: the display, the keys, and the confirmation of every action."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Tests that a real store executes the actions of ``hasys top`` and a real terminal shows the results (A21, A11)."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

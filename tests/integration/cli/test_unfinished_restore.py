@@ -1,7 +1,5 @@
 """Tests for the status after ``hasys restore --all-members`` has stopped a member and died."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """``init``, ``join`` and ``doctor`` on a machine that cannot run groups. A witness can still run there."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

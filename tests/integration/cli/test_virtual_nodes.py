@@ -1,7 +1,5 @@
 """No command chooses the policy gateway on a virtual machine without --accept-loss, and existing clusters are told."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A directory tree that stands for a machine with one packaged service."""
 
-from __future__ import annotations
-
 import datetime
 import hashlib
 import time

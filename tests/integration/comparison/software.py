@@ -1,7 +1,5 @@
 """Two machines with programs from npm, pip and archives."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for the files that a program opens by a built-in path, and for the realm of the SASL users."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from dataclasses import replace

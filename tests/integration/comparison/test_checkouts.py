@@ -1,7 +1,5 @@
 """Test that the commit of a deployed Git checkout counts as a release, and that a repair carries it over."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Mapping

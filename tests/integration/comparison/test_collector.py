@@ -1,7 +1,5 @@
 """Test the discovery and examination of dependencies on two directory trees that stand for two machines."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Test the differences that arise after a group was protected, from two directory trees to the stored comparison."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

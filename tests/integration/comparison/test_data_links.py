@@ -1,7 +1,5 @@
 """A node that lacks the symbolic link to the group's data would start the service on an empty directory."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test which files count as lasting data, and how the searches find them, on a directory tree."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import time

@@ -1,7 +1,5 @@
 """Test what an agent sends to the leader for the comparison of nodes."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Test that the comparison reports what keeps a package at its version."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that a node starts a group only with unpackaged programs that suit its data."""
 
-from __future__ import annotations
-
 import base64
 import errno
 import os

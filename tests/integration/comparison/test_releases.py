@@ -1,7 +1,5 @@
 """Test which changes of an unpackaged program count as another release of it."""
 
-from __future__ import annotations
-
 import shutil
 import tracemalloc
 from collections.abc import Mapping

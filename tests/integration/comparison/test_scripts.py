@@ -1,7 +1,5 @@
 """Test that every line of a script counts, and that this creates no difference for version 0.5.0."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

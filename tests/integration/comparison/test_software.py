@@ -1,7 +1,5 @@
 """Test the comparison of programs that no package provides."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

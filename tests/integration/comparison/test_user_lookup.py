@@ -1,7 +1,5 @@
 """Tests for comparing how two machines look up users, and for the plan that connects a Standby."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock

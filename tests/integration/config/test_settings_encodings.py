@@ -1,7 +1,5 @@
 """Tests for reading node.yaml and client.yaml in the encodings that editors save them in."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The places of a node's files below the directory of one test."""
 
-from __future__ import annotations
-
 import getpass
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Flip the bits of node.yaml that leave it valid, but make it the file of another member."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Find every function that writes a file, so that a new kind of file cannot escape the table."""
 
-from __future__ import annotations
-
 import ast
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Damage the rows of the web manager's database, of which SQLite has no checksum."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from contextlib import closing

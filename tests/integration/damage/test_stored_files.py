@@ -1,7 +1,5 @@
 """Damage every file that hasys stores in four ways, and check that its reader repairs or refuses, and never guesses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Fakes for the tests of the native fast path."""
 
-from __future__ import annotations
-
 import random
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Test that bulk operations on small files have the same result as the individual steps."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """Test that two workers connect through the agent's listener, authenticate each other, and lose no message."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

@@ -1,7 +1,5 @@
 """Test the lookups and listings that the native fast path defers, with a socket in place of ``/dev/fuse``."""
 
-from __future__ import annotations
-
 import errno
 import os
 import select

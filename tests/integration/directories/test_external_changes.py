@@ -1,7 +1,5 @@
 """Test that a file's ctime shows whether hasys or another program changed it, across crashes and clock changes."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """Test that the native fast path behaves like the Python code for any input from the kernel or from another node."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """Test that the native fast path changes names and attributes like the Python code, in both roles."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """Test the preparation of a truncation or a hole."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

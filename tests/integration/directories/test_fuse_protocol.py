@@ -1,7 +1,5 @@
 """Test FUSE requests and replies in the kernel's format, through a socket that stands in for ``/dev/fuse``."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """Test how the files of NFS handles are found, while the tree changes between the steps of the search."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

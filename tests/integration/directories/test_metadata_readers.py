@@ -1,7 +1,5 @@
 """Test the native threads that prefetch metadata."""
 
-from __future__ import annotations
-
 import os
 import select
 from collections.abc import Iterator

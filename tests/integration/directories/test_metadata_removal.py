@@ -1,7 +1,5 @@
 """Test the removal of a replica's metadata after its group is deleted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the directories in which a resync backs files up, on a real file system."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

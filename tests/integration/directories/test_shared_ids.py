@@ -1,7 +1,5 @@
 """Test which of the objects that share an ID keeps it."""
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from pathlib import Path

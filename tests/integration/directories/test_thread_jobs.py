@@ -1,7 +1,5 @@
 """Test that the jobs of a worker's threads report a lack of resources. An exception would end the worker."""
 
-from __future__ import annotations
-
 import errno
 import os
 import selectors

@@ -1,7 +1,5 @@
 """Tests for diagnosing why no server was reached, which distinguishes certificate errors from unreachable servers."""
 
-from __future__ import annotations
-
 import datetime
 import re
 import socket

@@ -1,7 +1,5 @@
 """Tests for ``hasys doctor``. Every finding names its check, and every problem comes with a fix."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

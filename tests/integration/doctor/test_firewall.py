@@ -3,8 +3,6 @@
 The fake programs print what firewalld 1.3 and ufw 0.36 print. tests/e2e/host_networks runs the real ones.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

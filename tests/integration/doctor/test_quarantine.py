@@ -1,7 +1,5 @@
 """Tests for ``hasys quarantine`` and for the commands that must not remove the quarantine index."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import tarfile

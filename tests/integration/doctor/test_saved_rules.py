@@ -1,7 +1,5 @@
 """Tests that the doctor finds hasys tables in a saved firewall and suggests a command that removes only those."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the doctor finds virtual IPs in the network configuration that is loaded at boot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

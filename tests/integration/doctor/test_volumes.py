@@ -1,7 +1,5 @@
 """Test the check of the fence-peer handlers of DRBD volumes."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

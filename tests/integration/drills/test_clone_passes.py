@@ -1,7 +1,5 @@
 """Test that a later pass of a clone skips only the files that the clone really has, and the space that it needs."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Test the agent's client for the guard socket against a scripted guard."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Test the guard's disk checks. The guard never blocks on one, and a disk without a result counts as in use."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Test the guard socket and its authorization, with real sockets, the guard's event loop and a fake kernel."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

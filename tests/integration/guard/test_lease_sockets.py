@@ -1,7 +1,5 @@
 """Test the guard's lease sockets on the loopback interface, including changes of membership."""
 
-from __future__ import annotations
-
 import socket
 import time
 from dataclasses import dataclass

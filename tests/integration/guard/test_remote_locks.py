@@ -1,7 +1,5 @@
 """Test the search for locks on other servers."""
 
-from __future__ import annotations
-
 import fcntl
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """The guard arms softdog beside any other watchdog, and reports only a timeout within which the machine is reset."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test that a guard starts fast enough to return before its lease expires, even on a busy machine."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test when the watchdog is petted, when it is left to reset the machine, and what is allowed without one."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """Test the health endpoint over HTTP, with a guard that responds, hangs or has exited."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

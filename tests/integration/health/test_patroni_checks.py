@@ -1,7 +1,5 @@
 """Test the process that answers Patroni's health checks, with a fake server and a fake guard."""
 
-from __future__ import annotations
-
 import asyncio
 import getpass
 import json
@@ -111,7 +109,7 @@ async def test_port_is_closed_while_it_belongs_to_patroni(rig: Rig, tmp_path: Pa
             while True:
                 try:
                     status = (await http_request(port, "OPTIONS /primary?x=1 HTTP/1.0"))[0]
-                except (OSError, IndexError):
+                except OSError, IndexError:
                     status = 0
                 if status == expected:
                     return

@@ -1,7 +1,5 @@
 """Tests that a lab's files are removed regardless of what a test left in them."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

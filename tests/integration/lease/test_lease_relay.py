@@ -1,7 +1,5 @@
 """Test that a guard that is cut off from only the leader keeps its lease through another store."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

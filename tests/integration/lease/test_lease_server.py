@@ -1,7 +1,5 @@
 """Test the store's lease server with real sockets on the loopback interface."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

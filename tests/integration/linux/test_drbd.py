@@ -1,7 +1,5 @@
 """Tests for parsing DRBD status and for the conditions under which a group may start on a volume (B2, C6)."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Test the forked worker, which runs work that may hang without blocking its parent."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

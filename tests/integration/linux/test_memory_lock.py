@@ -1,7 +1,5 @@
 """Tests for freezing long-lived objects so that the garbage collector does not scan them repeatedly."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from collections.abc import Iterator

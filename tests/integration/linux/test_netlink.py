@@ -1,7 +1,5 @@
 """Tests for the netlink client against a fake kernel, including interrupted dumps and failed requests."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

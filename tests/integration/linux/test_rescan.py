@@ -1,7 +1,5 @@
 """Test what the end of a rescan does to the tool that it runs."""
 
-from __future__ import annotations
-
 import os
 import sys
 

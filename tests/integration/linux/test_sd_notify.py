@@ -1,7 +1,5 @@
 """Tests for systemd notifications over a real socket. Sending must never block or fail."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Check that hasys runs on a Python that was built against old system headers, as conda's is."""
 
-from __future__ import annotations
-
 import ast
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tests for user accounts, one-time login links, login throttling and sessions."""
 
-from __future__ import annotations
-
 import sqlite3
 import unicodedata
 from contextlib import closing

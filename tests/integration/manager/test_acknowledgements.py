@@ -1,7 +1,5 @@
 """Tests that an acknowledged problem stays acknowledged until it gets worse or recurs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

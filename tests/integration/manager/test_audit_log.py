@@ -1,7 +1,5 @@
 """Test that the audit log has the logins and the grants of roles."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

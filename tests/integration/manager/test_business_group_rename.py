@@ -1,7 +1,5 @@
 """Test that the manager itself makes notification rules follow a business group that any client renames."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

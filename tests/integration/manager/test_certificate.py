@@ -1,7 +1,5 @@
 """Tests that the web UI's certificate is acceptable to browsers and is reloaded without a restart."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import timedelta
 from pathlib import Path

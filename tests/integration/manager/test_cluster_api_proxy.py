@@ -1,7 +1,5 @@
 """Tests of the identity with which an enrolled manager calls a real cluster for its users."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path

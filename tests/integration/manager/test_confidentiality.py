@@ -4,8 +4,6 @@
 receive the markers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import io

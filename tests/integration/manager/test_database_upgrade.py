@@ -1,7 +1,5 @@
 """Tests that the manager migrates a database from an earlier version without losing state."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that the event recorder loses no events when the database cannot be written."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Tests for the manager's event store: deduplication, gaps, search, histograms and pruning."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -3,8 +3,6 @@
 All three senders run in virtual time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

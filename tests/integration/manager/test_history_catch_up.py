@@ -1,7 +1,5 @@
 """Tests that the manager's event store catches up with the API of a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests for the history service: event search, moves, availability, export and retention."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

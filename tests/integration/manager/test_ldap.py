@@ -1,7 +1,5 @@
 """Tests for login with an LDAP user name and password, against a real OpenLDAP server on loopback."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Tests for the node metrics, moves and outages that the charts of a group and of a node display."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from math import isnan

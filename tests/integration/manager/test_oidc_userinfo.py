@@ -1,7 +1,5 @@
 """Tests for logins whose ID token has no groups, with the answers that providers give at their userinfo endpoint."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

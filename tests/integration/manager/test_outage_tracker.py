@@ -1,7 +1,5 @@
 """Tests that the availability report covers the periods in which a cluster could not record events."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests of the configurable rule for new passwords."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

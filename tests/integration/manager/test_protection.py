@@ -1,7 +1,5 @@
 """Test the snapshot, the standby and the emergency instance of a protected manager, without a cluster."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import time

@@ -1,7 +1,5 @@
 """Test what ends when a user of the manager is locked, deleted or demoted."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

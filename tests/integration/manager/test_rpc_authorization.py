@@ -1,7 +1,5 @@
 """Tests that call every manager RPC over HTTP as an anonymous caller, a user and an administrator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

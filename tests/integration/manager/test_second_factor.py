@@ -1,7 +1,5 @@
 """Tests for two-factor authentication, through the manager's HTTP API."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from dataclasses import dataclass

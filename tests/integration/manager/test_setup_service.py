@@ -1,7 +1,5 @@
 """Tests of the service through which ``hasys manager alerts`` changes a running manager."""
 
-from __future__ import annotations
-
 import base64
 import time
 from pathlib import Path

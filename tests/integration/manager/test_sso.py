@@ -1,7 +1,5 @@
 """Tests for single sign-on: an authenticated user logs in with their groups, and every other attempt fails."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

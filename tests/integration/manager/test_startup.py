@@ -1,7 +1,5 @@
 """Tests that the manager keeps its stored notification state about its clusters when it starts."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for the service that shows administrators the users, their permissions and the audit log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast

@@ -4,8 +4,6 @@ Stubs replace the Azure CLI and the OCF agents, record calls and contact nothing
 runs the real agents.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests for modules whose products the tests cannot install. Stub programs take the place of the product."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Test the drill settings of the kvm module, and its wait for the agent against a stand-in for virsh."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test how the kvm module's freeze and thaw scripts judge the replies of a guest's agent, with a stand-in for virsh."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Test when the kvm module takes a guest for hung, and which changes of its definition it keeps."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Test the decisions of the kvm module's scripts against a stand-in for virsh, above all when memory may be resumed."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test the modules' detection of units and paths against stand-ins for the layouts of Debian, Red Hat and SUSE."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Mapping, Sequence

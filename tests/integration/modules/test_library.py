@@ -1,7 +1,5 @@
 """Tests that the built-in modules render valid manifests for every combination of parameter choices."""
 
-from __future__ import annotations
-
 import subprocess
 from fnmatch import fnmatchcase
 

@@ -1,7 +1,5 @@
 """Tests for the scripts that read from a service's configuration on which addresses it accepts clients."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

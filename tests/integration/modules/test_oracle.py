@@ -1,7 +1,5 @@
 """Tests for the Oracle module that need no cluster. tests/e2e/modules/test_ocf_modules.py runs its agents."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

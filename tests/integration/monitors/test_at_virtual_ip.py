@@ -1,7 +1,5 @@
 """Tests for monitors that check a service at the group's virtual IP. Loopback addresses stand for the virtual IPs."""
 
-from __future__ import annotations
-
 import math
 import socket
 from collections.abc import Iterator

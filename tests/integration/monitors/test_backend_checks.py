@@ -1,7 +1,5 @@
 """Tests for the health checks of a load balancer's backend servers. All servers run on loopback."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

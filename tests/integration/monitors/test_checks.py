@@ -1,7 +1,5 @@
 """Tests for the individual monitor checks, against real processes, ports and kernel files where possible."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests for running a monitor's check once on this machine, with the code that later runs it periodically."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for the TCP and HTTP checks and their name resolution. All servers run on loopback."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Tests for the UDP check, against a loopback port with and without a listener."""
 
-from __future__ import annotations
-
 import socket
 
 import anyio.lowlevel

@@ -1,7 +1,5 @@
 """Tests for the state and sync level of a replicated volume (C6), and the precondition that uses them (A15)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

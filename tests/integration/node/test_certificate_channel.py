@@ -1,7 +1,5 @@
 """Tests of renewals and CA replacements over real TLS. Each member has its own files, and threads for its processes."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import shutil

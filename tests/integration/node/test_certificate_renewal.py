@@ -1,7 +1,5 @@
 """Tests for the automatic renewal of a member's certificate and for the expiry reports to the cluster."""
 
-from __future__ import annotations
-
 import datetime
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Tests for the diagnostics of a machine: its inventory and the logs of the hasys processes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

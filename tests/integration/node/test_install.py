@@ -1,7 +1,5 @@
 """Tests for ``hasys install``, which writes one unit per process and a node unit that hands over on stop."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """The connections between the processes of this machine, as the kernel reports them."""
 
-from __future__ import annotations
-
 import os
 import socket
 import tempfile

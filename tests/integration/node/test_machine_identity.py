@@ -1,7 +1,5 @@
 """Tests for a node's configuration directory on a machine that it does not belong to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for starting the systemd services of the web manager and the notifier."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

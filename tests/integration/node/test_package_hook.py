@@ -1,7 +1,5 @@
 """Test the files that configure the package hook, and the holds that the hook creates. No test runs dpkg."""
 
-from __future__ import annotations
-
 import os
 import re
 import runpy

@@ -1,7 +1,5 @@
 """Test that the long-running processes of a member do not load large libraries that they have no use for."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests for ``hasys renew``, which restarts the processes one at a time, each only when that is safe."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests for the limits that ``hasys node run`` puts on the restart delay of a node's processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a removed node leaves no runtime state behind, unless part of a group may still be present."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test a real shared witness on loopback. The two nodes of each cluster are real stores in the test's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

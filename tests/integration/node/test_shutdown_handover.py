@@ -1,7 +1,5 @@
 """Tests for the handover at shutdown. A node moves its groups away first, and stops even if that fails."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests that the last node of a cluster-wide shutdown does not wait for a drain that no leader can complete."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

@@ -3,8 +3,6 @@
 The tests use real child processes (``tiny_child.py``) and do not sleep.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

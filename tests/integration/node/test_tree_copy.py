@@ -1,7 +1,5 @@
 """Test that the copy onto a volume resumes, and equals its source whatever happened between its parts."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

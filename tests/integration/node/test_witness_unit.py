@@ -1,7 +1,5 @@
 """Tests for the example systemd unit of a witness."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.config.node_yaml_parser import load

@@ -1,7 +1,5 @@
 """Test the lookup of OCF agents, their metadata, and the checks of parameters and fencing that build on them."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

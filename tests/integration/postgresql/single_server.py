@@ -1,7 +1,5 @@
 """One PostgreSQL instance that listens only on a Unix socket, and that the test itself starts."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Test the catalog queries of a major upgrade against a real server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for comparing timeline histories, and for deciding what a diverged replica must preserve."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Test that the variables of Debian's file reach a program unchanged, and nothing that runs before it."""
 
-from __future__ import annotations
-
 import getpass
 import subprocess
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Test a server whose clients have taken every connection, including those reserved for superusers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Test which WAL of a crashed server is archived and removed when its disk is full."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

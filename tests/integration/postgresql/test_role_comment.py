@@ -1,7 +1,5 @@
 """Test the place in which a real server keeps the package versions of its group."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.resources.postgresql.role_comment import RoleComment

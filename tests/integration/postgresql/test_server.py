@@ -1,7 +1,5 @@
 """Tests for detecting a server on a data directory, which two servers would destroy, and for reading its state."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test the queries for configured values against a script in place of postgres."""
 
-from __future__ import annotations
-
 import getpass
 import os
 from types import SimpleNamespace

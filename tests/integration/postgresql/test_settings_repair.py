@@ -1,7 +1,5 @@
 """Test the checks and repairs of settings that need no running server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Test how two agents pass a replica record between them, with real files and the store's own rules."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test that a pipe, a huge file, an include loop or a hung mount neither holds up a replica nor loses settings."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable

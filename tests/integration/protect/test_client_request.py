@@ -1,7 +1,5 @@
 """Tests for ``--client``, with real commands and a server on the loopback interface."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 import sys

@@ -1,7 +1,5 @@
 """The files of a Standby's containers keep their IDs when an account of the machine gets another one."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

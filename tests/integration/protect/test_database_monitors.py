@@ -1,7 +1,5 @@
 """Test that the monitors which ``hasys protect`` creates tell a frozen database from a working one."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

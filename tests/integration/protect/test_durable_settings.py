@@ -1,7 +1,5 @@
 """Test the changes of settings that ``hasys protect`` makes, and their undoing, with real servers."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Test that the plan names the files whose immutable or append-only flag replication would remove."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

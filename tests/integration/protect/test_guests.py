@@ -1,7 +1,5 @@
 """Test the inspection of a guest and the move of its files, on real files and with a stand-in for libvirt."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Tests for the signs that a service saves late. This process holds the files, as the service would."""
 
-from __future__ import annotations
-
 import fcntl
 import mmap
 import os

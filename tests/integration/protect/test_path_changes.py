@@ -1,7 +1,5 @@
 """Examine real directories before they join a group."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

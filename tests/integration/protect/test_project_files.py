@@ -1,7 +1,5 @@
 """Test which files Compose reads for a project, and who can change them."""
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Tests for choosing the request of a proof, against a local web server, and for the warnings about settings."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Fetch and install a copy on a Standby whose packages were upgraded before those of the Active."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Offer, fetch and install a copy when a part of the work fails."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

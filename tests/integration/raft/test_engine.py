@@ -3,8 +3,6 @@
 These tests cover the behavior that the simulation cannot show, and the connections that must be rejected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

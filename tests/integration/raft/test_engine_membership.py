@@ -1,7 +1,5 @@
 """Test real engines on loopback: membership changes, reads, leadership transfer and returning old leaders."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Test which modules a store process loads."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

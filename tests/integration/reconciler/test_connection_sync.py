@@ -1,7 +1,5 @@
 """Test how agents exchange connection lists and when they tickle, over TLS on loopback and with a fake kernel."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Collection

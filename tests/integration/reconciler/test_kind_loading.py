@@ -1,7 +1,5 @@
 """Test when the agent loads each kind, and what its cache holds in the meantime."""
 
-from __future__ import annotations
-
 import json
 import math
 import threading

@@ -1,7 +1,5 @@
 """Test which peers and which moves get a migration tunnel, over loopback with real certificates."""
 
-from __future__ import annotations
-
 import socket
 import tempfile
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Test calls from the client through the agent's executor to a handler, and back. Programs run without cgroups."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The agent adds the fence-peer handler to a resource file from hasys 0.5, and to no other."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

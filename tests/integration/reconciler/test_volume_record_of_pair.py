@@ -1,7 +1,5 @@
 """Test the record of a DRBD volume on two nodes without a witness, with real files and the store's own rules."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests that a hung disk blocks only the callers that need it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Test that a process that has left its cgroup is reported, together with the setting that fixes the problem."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

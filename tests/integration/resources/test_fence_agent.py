@@ -3,8 +3,6 @@
 The tests use the lab's power switch and, where it is installed, the agents of Debian's package.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal

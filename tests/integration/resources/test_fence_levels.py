@@ -1,7 +1,5 @@
 """Test fencing in levels, with the lab's power switch and with agents of Debian's package against files."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test that a group's jobs outlast trouble with the user database, with systemd and with the agent's child."""
 
-from __future__ import annotations
-
 import pwd
 from collections.abc import Callable
 from pathlib import Path

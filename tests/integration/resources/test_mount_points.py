@@ -1,7 +1,5 @@
 """Test the inspection of a replicated directory's mount point for existing files and for processes that use it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

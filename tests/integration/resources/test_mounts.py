@@ -1,7 +1,5 @@
 """Test that the mount manager explains what keeps a device from being mounted, and what to do about it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """Test the removal of a postmaster.pid file that names a process of another machine."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

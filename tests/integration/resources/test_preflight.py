@@ -1,7 +1,5 @@
 """Test that the preflight check finds what a Standby lacks to run a group, and reports only certain problems (A30)."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test when the files of a promotable instance are quarantined before it follows a primary."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 

@@ -1,7 +1,5 @@
 """Test which psql reads the package versions of a group. It needs no server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Check what the drivers do when a program that may run for a long time never ends."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock

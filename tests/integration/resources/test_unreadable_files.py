@@ -1,7 +1,5 @@
 """Test that a pipe, a huge file, an include loop or a hung mount holds up no driver, and that errors name the file."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 A member can be critical because an etcd server runs on the same machine.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Test cluster generations: a site takes over from its log replica, and the others yield when they return."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Test the scheduling priority of a store process."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Nothing from the old generation may count as newer, and no existing data is overwritten.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Test when n1 has a claim against a survivor on n2, and what it remembers of the age of its data."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

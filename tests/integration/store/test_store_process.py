@@ -1,7 +1,5 @@
 """Test the store process as a whole: its components serve together, and the process exits if one of them ends."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

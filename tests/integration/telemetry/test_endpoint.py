@@ -1,7 +1,5 @@
 """Test that the Prometheus endpoint is read-only and unaffected by garbage on its port."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Test the real exporters: OTLP to a collector, and a scrape that is read by Prometheus's own parser."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """Test the blocking and the asynchronous way to run a program, with real processes."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

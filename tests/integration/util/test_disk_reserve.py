@@ -1,7 +1,5 @@
 """Test that the files of hasys can be written on a real file system that another program keeps full."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A server that stops listening leaves no client waiting."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import suppress

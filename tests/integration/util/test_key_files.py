@@ -1,7 +1,5 @@
 """Test that a pipe in place of a key or a certificate is refused. Opening it would stop the process."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

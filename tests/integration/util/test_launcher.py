@@ -1,7 +1,5 @@
 """Test that a program behind the launcher runs, and fails to start, as it would without it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

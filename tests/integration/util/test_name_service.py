@@ -1,7 +1,5 @@
 """Test lookups while the name service answers, and while it is silent."""
 
-from __future__ import annotations
-
 import fcntl
 import grp
 import math

@@ -1,7 +1,5 @@
 """Test the systemd client against a script in place of systemctl."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the child process that keeps users' files from holding up its parent."""
 
-from __future__ import annotations
-
 import logging
 import os
 import select

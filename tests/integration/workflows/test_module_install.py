@@ -1,7 +1,5 @@
 """Tests for the checks before a module is installed, for the rollback of an installation, and for upgrades."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shlex

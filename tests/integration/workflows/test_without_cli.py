@@ -1,7 +1,5 @@
 """Tests that a program can run the workflows with a client alone, and that they print nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 Each change is recorded in the write-intent log, then applied locally, then replicated.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Mutations that each disable one rule of asynchronous replication. A simulated history must detect each of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

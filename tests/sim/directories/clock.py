@@ -1,7 +1,5 @@
 """Virtual time and simulated processes."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 

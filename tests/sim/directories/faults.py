@@ -1,7 +1,5 @@
 """Inject faults at random times: power losses, disk errors, broken connections, suspended processes, loss of quorum."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from functools import partial
 from typing import TYPE_CHECKING

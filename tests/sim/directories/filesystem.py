@@ -5,8 +5,6 @@ attributes revert to their state at some time since the last sync, and file data
 blocks. Data is counted in blocks, and every write has unique content.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from copy import deepcopy

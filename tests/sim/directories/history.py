@@ -1,7 +1,5 @@
 """Track the guarantees given to the application, per cell: a directory entry, a block of a file, or an attribute."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, TypeAlias
 

@@ -3,8 +3,6 @@
 These small files are written in order, and a power loss preserves a prefix of the pending writes.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Sequence
 from copy import deepcopy

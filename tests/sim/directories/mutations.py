@@ -4,8 +4,6 @@ For each mutation the simulation must find a history that violates an invariant.
 the replacement code does what a naive implementation would do without the rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Script a history step by step. The test injects every fault and issues every file operation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from stat import S_IFDIR, S_IFREG
 from typing import Any

@@ -1,7 +1,5 @@
 """Script a history of two sites step by step."""
 
-from __future__ import annotations
-
 from tests.sim.directories.scripted import ScriptedWorld
 from tests.sim.directories.sites import REMOTE_NODE, TwoSiteWorld
 

@@ -1,7 +1,5 @@
 """Simulate two sites, and check the state of the remote replica when the primary site is destroyed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial

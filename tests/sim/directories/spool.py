@@ -3,8 +3,6 @@
 A spool file survives a power loss only if it was sealed before.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

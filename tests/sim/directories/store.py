@@ -3,8 +3,6 @@
 Requests may be applied long after they were sent, and replies may be lost.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from functools import partial

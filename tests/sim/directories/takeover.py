@@ -5,8 +5,6 @@ group starts. Under ``alone-allowed`` both nodes may write. Each then has its ow
 losing node wrote must be preserved.
 """
 
-from __future__ import annotations
-
 from copy import deepcopy
 from functools import partial
 from typing import TYPE_CHECKING

@@ -8,8 +8,6 @@ The simulation checks these invariants as it runs:
   identical.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence

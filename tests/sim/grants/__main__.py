@@ -4,8 +4,6 @@ The command prints each seed that violates an invariant, and exits with status 1
 mutation to show what the checker detects. ``--replay SEED`` prints the trace of one seed.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import sys

@@ -7,8 +7,6 @@ take effect at all.
 S1a must hold at every step, and every group must be served once the faults have stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any

@@ -8,8 +8,6 @@ Besides S1a, the simulation checks what the lock protocol requires of its storag
 round that was completed before it started, or a later block. Without a cache, no node may report a stale read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial

@@ -5,8 +5,6 @@ safety argument. No two nodes may serve, no acknowledged write may be lost unles
 may be thawed after it has run elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial, reduce

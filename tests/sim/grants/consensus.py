@@ -4,8 +4,6 @@ The term, the vote and the log survive a restart, and the times of received mess
 elections happen. Safety must not depend on them, so the simulation also forces elections at random.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 

@@ -6,8 +6,6 @@ order, however late. It can be unreachable, stall with requests pending, or be f
 or delayed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.store.etcd.election import NO_LEADER, Election, ElectionTxn, LeaderRecord, TxnKind

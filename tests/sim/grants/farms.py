@@ -1,7 +1,5 @@
 """Simulate a farm next to a Mirror group. Each node has one instance, and buckets move while faults occur."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from hasys.lease.bucket_ownership import BucketTracker

@@ -6,8 +6,6 @@ records are written slowly or not at all. S1a must hold at every step, no acknow
 group must be served once the faults have stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial

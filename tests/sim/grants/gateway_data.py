@@ -4,8 +4,6 @@ The model follows decisions 0032 and 0034. A node writes while the group is acti
 A takeover seizes the set without asking anyone, so only the guard's protocol keeps a stale replica from serving.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The network of two nodes behind one router, with an optional direct link between them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

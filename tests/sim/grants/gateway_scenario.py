@@ -1,7 +1,5 @@
 """A deterministic pair behind a router, for scripted histories of the ``gateway`` policy. The TTL is one second."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ Like the real guard, the model is single-threaded. Input that arrives while it i
 frozen at any step.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace

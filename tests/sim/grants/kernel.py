@@ -7,8 +7,6 @@ Each filter method is a generator that yields wherever the guard can be frozen: 
 transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

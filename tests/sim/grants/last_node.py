@@ -3,8 +3,6 @@
 In random histories the detection of absent and lost members lies at will, because safety must not depend on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import cast

@@ -1,7 +1,5 @@
 """A farm whose datagrams the test delivers one by one, with the real grantor and holders and instantaneous kernels."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

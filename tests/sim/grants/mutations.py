@@ -3,8 +3,6 @@
 The checker proves nothing unless it detects all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 

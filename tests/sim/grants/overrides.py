@@ -5,8 +5,6 @@ node. In that case two nodes are never active at once, regardless of freezes, re
 has answered, the override has ended and any fault may occur.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from hasys.lease.wire import Grant

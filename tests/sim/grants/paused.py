@@ -1,7 +1,5 @@
 """Scripted histories in which the Active of a pair is paused past a takeover, and resumes with the clock it had."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -4,8 +4,6 @@ The model follows decisions 0032 and 0034. The store's record of the in-sync set
 while it reaches a leader. Its owner may drop the other replica without the store, and reports that some time later.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 

@@ -6,8 +6,6 @@ step, and no acknowledged write may be lost. Once the faults have stopped, the c
 be served.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial

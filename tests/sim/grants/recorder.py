@@ -4,8 +4,6 @@ A change of the lease code that must not change its behavior gives the same file
 ``PYTHONHASHSEED``, because the order of sets is part of a history.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator
 from pathlib import Path

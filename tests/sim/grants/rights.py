@@ -2,8 +2,6 @@
 allows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hasys.lease.group_hold_rules import RULES_BY_POLICY, ExpiryAction, ProbeEffect, RenewalSource

@@ -5,8 +5,6 @@ one. All scripts start alike: the voters n1, n2 and w have perfect clocks and a 
 the group by 2.9 s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 

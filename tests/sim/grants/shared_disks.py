@@ -5,8 +5,6 @@ once the faults have stopped. The ``Grantor``, the ``LeaseHolder`` and their dat
 hasys/guard/core.py and hasys/guard/emergency_reset.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 

@@ -1,7 +1,5 @@
 """The replicated state that grants depend on, and the conditional, deterministic commands that change it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 

@@ -6,8 +6,6 @@ and one returns. At every step S1a must hold and no group may have its token on 
 once the faults have stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any

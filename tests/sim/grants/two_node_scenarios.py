@@ -1,7 +1,5 @@
 """Deterministic two-node clusters for scripting the failure tables in docs/guides/two-servers.md under each policy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

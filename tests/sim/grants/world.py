@@ -1,7 +1,5 @@
 """True time, drifting clocks, an unreliable network, and the safety invariant that must hold at every step."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import random

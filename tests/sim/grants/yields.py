@@ -1,7 +1,5 @@
 """A mixin for the simulations of a pair, in which a broken node yields its groups (docs/development/decisions/0074)."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from hasys.model.node_fault import NodeFault

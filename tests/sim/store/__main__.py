@@ -5,8 +5,6 @@
 The exit status is 1 if any history failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import multiprocessing

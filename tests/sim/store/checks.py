@@ -3,8 +3,6 @@
 The invariants are named as in figure 3 of the Raft paper (Ongaro and Ousterhout, 2014) where it has a name for them.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

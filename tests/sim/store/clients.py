@@ -1,7 +1,5 @@
 """Simulated clients that issue conditional and unconditional writes, retries, reads and group moves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

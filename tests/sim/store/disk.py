@@ -1,7 +1,5 @@
 """A simulated disk that also returns errors: a failed sync, or no free space in the middle of a write."""
 
-from __future__ import annotations
-
 import errno
 
 from tests.sim.raft_disk import SimulatedDisk

@@ -1,7 +1,5 @@
 """Simulated guards: the real ``LeaseHolder`` on a machine whose kernel blocks the address when the lease expires."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hasys.lease.holder_actions import Effect, Extend, Permit, Revoke, StaleEpoch

@@ -1,7 +1,5 @@
 """Mutations that each break one rule of the store. The checker proves nothing unless it detects all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

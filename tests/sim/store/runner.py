@@ -1,7 +1,5 @@
 """Run one history from its plan, and shrink a failing history to the smallest one that fails in the same way."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, replace
 

@@ -9,8 +9,6 @@ The name of a step function is the kind of the step. Renaming one changes the so
 plan of every seed.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

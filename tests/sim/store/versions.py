@@ -1,7 +1,5 @@
 """Simulate a mixed-version cluster, in which newer members add message fields and older members omit some."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 from hasys.v1 import raft_pb2 as pb

@@ -1,7 +1,5 @@
 """Simulated watch clients that use the real hub, whose coroutines run on a minimal event loop in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextvars import Context
@@ -151,7 +149,7 @@ class Watcher:
             self.world.at(self.world.client_rng.uniform(0.0, self._max_delay), self.advance)
         except Relist:
             self._relist()
-        except (Unavailable, StopAsyncIteration):
+        except Unavailable, StopAsyncIteration:
             self.retry()
         else:
             future.add_done_callback(lambda _: self.advance())

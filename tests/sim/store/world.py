@@ -1,7 +1,5 @@
 """The simulated store cluster: members with all components of a store process, and the faults that can affect them."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

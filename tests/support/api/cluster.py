@@ -1,7 +1,5 @@
 """Run API servers on loopback that share one in-memory state. One is the leader; the others forward to it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager

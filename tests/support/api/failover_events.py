@@ -1,7 +1,5 @@
 """Builders of the events and the timeline of a failover."""
 
-from __future__ import annotations
-
 from hasys.api.schema.failover_timeline import Timeline, build_timelines
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.v1 import objects_pb2 as pb

@@ -3,8 +3,6 @@
 The fields come from the descriptors, so a new field gets its marker without a change here. A marker names its field.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A builder of Node objects for the validation tests."""
 
-from __future__ import annotations
-
 from hasys.v1 import objects_pb2 as pb
 
 

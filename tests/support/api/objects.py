@@ -1,7 +1,5 @@
 """Builders of the objects that tests apply through the API."""
 
-from __future__ import annotations
-
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -1,7 +1,5 @@
 """Provide a small certificate authority for tests, and loopback node configurations that use it."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from dataclasses import dataclass

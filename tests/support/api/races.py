@@ -1,7 +1,5 @@
 """Inject concurrent writes and lost responses into API requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from uuid import uuid4
 

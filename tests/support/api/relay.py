@@ -1,7 +1,5 @@
 """Provide a TCP relay that can stop forwarding, so that a server looks frozen to its client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -3,8 +3,6 @@
 ``python -m tests.support.arbiter.bucket_mock ADDRESS PORT DIRECTORY`` runs it as a process.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ssl
 import sys

@@ -1,7 +1,5 @@
 """Make a local directory look like a mounted share, for tests on a kernel without an NFS or SMB client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

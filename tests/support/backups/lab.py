@@ -1,7 +1,5 @@
 """Give a group of a lab cluster backups, without the cost of ``hasys data backup --repository``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Real restic repositories whose key is cheap to open. That of ``restic init`` adds half a second to each call."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

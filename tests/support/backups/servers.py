@@ -1,7 +1,5 @@
 """Real servers for repositories, on the loopback address. Each yields a location and the files of its secret set."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Parse the ``hasys`` commands in a shell command line with click, without running them."""
 
-from __future__ import annotations
-
 import io
 import re
 import shlex

@@ -1,7 +1,5 @@
 """API responses of a degraded factory cluster, with long names, IPv6, a partition and a failing program."""
 
-from __future__ import annotations
-
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.model import event_catalog

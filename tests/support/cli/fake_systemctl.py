@@ -1,7 +1,5 @@
 """A fake systemctl that makes the machine appear to run systemd."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Fixtures that run the CLI in the test's own process and create cluster directories with ``hasys init``."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Apply and list groups on a real cluster."""
 
-from __future__ import annotations
-
 from tests.support.cli.real_cluster import RealCluster
 
 GROUP = """\

@@ -1,7 +1,5 @@
 """Helpers that inspect the result of an import and validate it as a cluster would."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hasys.api.schema.field_rules import fill_defaults

@@ -1,7 +1,5 @@
 """Configurations of other products, written for the tests of the importers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Fixtures for a loopback cluster with a real join server, which is killed when the test ends."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Real stores on loopback, each with a cluster directory of its own, as on separate machines."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

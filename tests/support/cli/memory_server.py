@@ -3,8 +3,6 @@
 The only argument is the configuration directory of a node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Iterator

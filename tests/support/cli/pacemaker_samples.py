@@ -1,7 +1,5 @@
 """Pacemaker configurations that were written for the tests. ``SHOP_CRM`` and ``SHOP_XML`` describe the same cluster."""
 
-from __future__ import annotations
-
 SECRET = "hunter2-secret"
 
 SHOP_CRM = rf"""node 1: n1

@@ -1,7 +1,5 @@
 """The statuses that one of two servers reports before, during and after a failover."""
 
-from __future__ import annotations
-
 from hasys.api.schema.prose_fields import set_prose
 from hasys.model.coded_messages import msg
 from hasys.model.display_name import DISPLAY_NAME_LABEL

@@ -1,7 +1,5 @@
 """A cluster of real store processes on loopback that is created and changed only through the CLI."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Sample manifests, objects and statuses for the CLI tests."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import Ref
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

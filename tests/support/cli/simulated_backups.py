@@ -1,7 +1,5 @@
 """Simulate the steps of ``hasys data`` on one node, whose repository has one backup of the group ``db``."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field, replace
 from typing import Any

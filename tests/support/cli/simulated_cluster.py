@@ -3,8 +3,6 @@
 The agents, the guards and the machines are simulated. The witness ``w`` is the leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import io
@@ -301,7 +299,7 @@ class SimulatedCluster:
                 app.main(arguments, "hasys")
             except SystemExit as end:
                 process.exit_status = end.code
-            except (Killed, OSError):  # The last message may find no terminal.
+            except Killed, OSError:  # The last message may find no terminal.
                 process.exit_status = "died"
         process.is_dead = True
         return process

@@ -1,7 +1,5 @@
 """Add the real Nodes service to a simulated cluster, for the calls that examine one machine."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Simulate the agents, the guards and the one service of a cluster's servers. They see only the stored objects."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Give prepared replies to the volume steps that a simulated cluster's nodes receive."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from typing import Any

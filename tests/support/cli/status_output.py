@@ -1,7 +1,5 @@
 """Format a given status as the commands do, without a client."""
 
-from __future__ import annotations
-
 import io
 from contextlib import redirect_stdout
 from datetime import UTC, datetime

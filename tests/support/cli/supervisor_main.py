@@ -3,8 +3,6 @@
 The only argument is a JSON object with the run directory, the roles and the modes of the children.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

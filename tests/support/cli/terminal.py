@@ -1,7 +1,5 @@
 """Run a command on a real 80x24 pseudo-terminal, read its output and send it keystrokes."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

@@ -3,8 +3,6 @@
 Usage: ``tiny_child.py RUN_DIR ROLE [MODE...]``.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

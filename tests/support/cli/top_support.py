@@ -1,7 +1,5 @@
 """An example cluster for ``hasys top``, and a helper that reads its screen as plain characters without colors."""
 
-from __future__ import annotations
-
 from hasys.cli.top.app import TopApp
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -1,7 +1,5 @@
 """An asyncio event loop whose clock jumps to the next timer instead of sleeping."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """A real MariaDB with binary logs, which listens only on a socket, and crash-consistent copies of its directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

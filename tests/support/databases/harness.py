@@ -5,8 +5,6 @@ long time. ``HASYS_TIMES`` sets the number of faults of each kind. ``HASYS_MINUT
 random faults.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

@@ -1,7 +1,5 @@
 """A fixture that provides the manager's database on a PostgreSQL server."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

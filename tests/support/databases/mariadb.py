@@ -1,7 +1,5 @@
 """The manifest and the initialization of a MariaDB under test."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A replicated PostgreSQL behind a pooler in a lab, and the clients of its tests."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

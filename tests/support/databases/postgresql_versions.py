@@ -4,8 +4,6 @@
 default is Debian's newest. ``tools/postgresql.sh`` installs the versions that Debian lacks.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A lab cluster with replicated PostgreSQL, a pgBackRest repository and a client that writes continuously."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

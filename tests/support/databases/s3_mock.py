@@ -1,7 +1,5 @@
 """A server on the loopback address with the part of the S3 API that pgBackRest uses for files below 5 MiB."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 from collections.abc import Iterator

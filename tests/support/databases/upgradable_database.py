@@ -1,7 +1,5 @@
 """A replicated PostgreSQL in a lab cluster whose servers also have a newer major version, and a client that writes."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Run real clone processes against the workers of a test environment, and change and compare whole trees."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """Separate earlier changes from later ones by their ctimes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

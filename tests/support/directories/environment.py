@@ -4,8 +4,6 @@ Each node has a directory, a real worker, a replication listener and a fake agen
 share one fake store.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """A fake event loop that runs work inline."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

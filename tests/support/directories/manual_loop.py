@@ -1,7 +1,5 @@
 """A fake event loop that the test advances."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 

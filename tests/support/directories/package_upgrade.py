@@ -1,7 +1,5 @@
 """Cover a node's directories with scratch layers, as the package hook does. This process stands in for dpkg."""
 
-from __future__ import annotations
-
 import os
 
 from hasys.directories.storage.scratch_layers import ScratchLayers

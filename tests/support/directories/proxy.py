@@ -1,7 +1,5 @@
 """A TCP proxy in front of a node's replication listener that simulates network faults."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Two workers, of which the first has a disk with an adjustable latency and a cache that can be emptied."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Count the bytes that a worker exchanges with its primary, and those that it reads."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from subprocess import check_output

@@ -1,7 +1,5 @@
 """Start a real worker with other values for limits that have no setting."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 

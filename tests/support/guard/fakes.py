@@ -3,8 +3,6 @@
 Time is virtual, the address filter and the machine are in-memory sets, and the test issues the leader's grants.
 """
 
-from __future__ import annotations
-
 import errno
 import heapq
 import itertools

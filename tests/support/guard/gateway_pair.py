@@ -1,7 +1,5 @@
 """A guard under the ``gateway`` policy, with a scripted peer and router."""
 
-from __future__ import annotations
-
 import itertools
 
 from hasys.guard.fence_plan_entries import AddressEntry

@@ -1,7 +1,5 @@
 """A fake for the guard's address probes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from hasys.guard.clone_detection import AddressClaim

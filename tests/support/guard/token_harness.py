@@ -1,7 +1,5 @@
 """A harness for the guard's ownership tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A fake guard and an HTTP client for the tests of the health endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """A builder of groups for the tests of the health endpoint."""
 
-from __future__ import annotations
-
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -1,7 +1,5 @@
 """Run ``hasys adopt`` on a lab machine, and interrupt it in a chosen phase."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -3,8 +3,6 @@
 The store is the real API over an in-memory engine. The guard permits the groups that the test specifies.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

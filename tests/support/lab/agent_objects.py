@@ -1,7 +1,5 @@
 """Builders of the objects that the tests of the agent process apply."""
 
-from __future__ import annotations
-
 from hasys.v1 import objects_pb2 as pb
 from tests.support.lab.agent_harness import NODE
 

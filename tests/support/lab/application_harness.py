@@ -1,7 +1,5 @@
 """A harness for tests of drivers that run programs: one application on a real kernel, without a cluster."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -1,7 +1,5 @@
 """The arbiter disk of a two-node cluster in the lab."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

@@ -4,8 +4,6 @@ The nodes use the configurations that are printed in the guide. The router keeps
 only a withdrawal or a lower MED can move the traffic.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Wrappers around hasys/lab/booted.py that skip the test, with the reason, where systemd cannot run in the lab."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

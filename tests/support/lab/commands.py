@@ -1,7 +1,5 @@
 """Run hasys commands on lab machines without the startup time of Python. See :mod:`tests.support.fork_server`."""
 
-from __future__ import annotations
-
 import io
 import os
 import select

@@ -1,7 +1,5 @@
 """A database and a replicated directory whose clients record each acknowledged write."""
 
-from __future__ import annotations
-
 from hasys.lab import database
 from hasys.lab.shell import until
 from tests.support.lab import replicated_directory

@@ -1,7 +1,5 @@
 """A harness that runs a disk driver on a real kernel."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

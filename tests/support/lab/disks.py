@@ -1,7 +1,5 @@
 """Lab disks: image files on the host, attached as loop devices. :mod:`tests.support.lab.holders` tracks their users."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The environment of the failover tests: one cluster, a group with two addresses and a web server, and all probes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 The etcd servers communicate over a third network, as docs/advanced/etcd.md recommends.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Time bounds for a cluster that stores its state in etcd."""
 
-from __future__ import annotations
-
 LEASE_EXPIRY_SECONDS = 5.2
 """The lease duration of the ``wan`` profile, measured by the slowest clock."""
 MAX_OUTAGE_SECONDS = LEASE_EXPIRY_SECONDS + 3.0

@@ -10,8 +10,6 @@ after ``umount -l``. These are the directory of ext4 or XFS and that of the jour
 is never opened, because it cannot be mounted while it is open with ``O_EXCL``.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

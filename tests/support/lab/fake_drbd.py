@@ -3,8 +3,6 @@
 tests/conformance/drbd.py checks both this fake and, in a guest, the real DRBD (``make vm-test``).
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A fake systemctl. A unit is a file with a shell command, which runs in the cgroup that systemd would use."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 SCRIPT = """\

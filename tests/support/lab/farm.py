@@ -4,8 +4,6 @@ No hasys process runs: the test drives the address filter and the farm filter di
 name.
 """
 
-from __future__ import annotations
-
 import itertools
 import selectors
 import socket

@@ -5,8 +5,6 @@ attempt and for each request on a persistent connection. A line has the monotoni
 client, and the node that answered (``-`` for none).
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

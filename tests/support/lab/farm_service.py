@@ -1,7 +1,5 @@
 """A TCP service for a farm in the lab that answers with its node's name, and clients that count the answers."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

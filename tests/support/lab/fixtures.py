@@ -1,7 +1,5 @@
 """Fixtures for the tests on a real kernel. The tests need root, and are skipped with a reason without it."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

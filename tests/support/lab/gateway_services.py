@@ -1,7 +1,5 @@
 """Services on two nodes behind a router, each with a client that records which requests were acknowledged."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -6,8 +6,6 @@ fd77::2). The leader is a thread of the test with a socket in ``peer``. It grant
 it does not run in, because a fence kills that cgroup.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -4,8 +4,6 @@ The sampler is a thread of the lab's process. It runs at normal priority, so the
 needs about 1% of a CPU, because it reads only new processes and those that belong to a group.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The lab and cluster classes for tests. They track the holders of each address, disk and program for later checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

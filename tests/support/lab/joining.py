@@ -1,7 +1,5 @@
 """Helpers for forming a cluster from bare machines."""
 
-from __future__ import annotations
-
 import re
 
 from hasys.lab.cluster import hasys_command

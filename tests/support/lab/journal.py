@@ -3,8 +3,6 @@
 Usage: ``python -m tests.support.lab.journal RECORD ADDRESS``, which runs the client.
 """
 
-from __future__ import annotations
-
 import mmap
 import re
 import select

@@ -4,8 +4,6 @@ n1 is the MASTER for an IPv4 address. n2 is the MASTER for an IPv6 address, so e
 Standby of the other. The notify script records each call, and the track script fails while /run/broken exists.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

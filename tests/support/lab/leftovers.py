@@ -1,7 +1,5 @@
 """Find the files that a drill may have left on a machine."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -5,8 +5,6 @@ forwards frames between that bridge and the main one. All other faults of the sw
 observer sees the remote machine without delay.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A real web manager beside a lab cluster, with a webhook receiver that records the alerts."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

@@ -1,7 +1,5 @@
 """Two replicas in one process: each change to a served directory is applied to the second replica at once."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import stat as modes

@@ -4,8 +4,6 @@ No other process sees the mounts of such a test. Otherwise a namespace that is c
 keep its device busy. The mounts also disappear from the host when the process is killed.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 from functools import cache

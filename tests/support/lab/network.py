@@ -1,7 +1,5 @@
 """A private network namespace for the thread that runs a test."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """An earlier commit of hasys in its own virtual environment, and a cluster whose members can be upgraded from it."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import json

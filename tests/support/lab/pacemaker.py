@@ -4,8 +4,6 @@ Pacemaker manages one group: a file system on a shared disk, PostgreSQL with its
 a systemd unit, and an address. Each node has a fence device that only records its use in a file.
 """
 
-from __future__ import annotations
-
 import shutil
 import xml.etree.ElementTree as ElementTree
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The README's cluster, which is the default of end-to-end tests: two nodes under the policy ``gateway``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.lab.cluster import READY

@@ -1,7 +1,5 @@
 """Split a long run among several labs that run in parallel, each in its own process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

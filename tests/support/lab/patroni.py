@@ -1,7 +1,5 @@
 """Debian's Patroni and etcd as systemd units, on lab machines that also run a hasys cluster, behind HAProxy."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shutil

@@ -4,8 +4,6 @@ Usage: ``python patroni_client.py LOG TABLE HOST:PORT [SERVER...]``. Each line o
 time and its values. Both the session and the watch end only with the process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import sys

@@ -1,7 +1,5 @@
 """A two-node cluster with a replicated directory and a database, in which a machine can be replaced."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

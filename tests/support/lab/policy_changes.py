@@ -1,7 +1,5 @@
 """A two-node cluster with an address, a program, a replicated directory and a database, for changes of its policy."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A web manager that is installed as a service on a lab node, and an HTTPS client that verifies its certificate."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

@@ -6,8 +6,6 @@ then prints a line. Each line on standard input configures one direction, as JSO
 Frames from and to the MAC address OBSERVER bypass the impairments.
 """
 
-from __future__ import annotations
-
 import fcntl
 import heapq
 import json

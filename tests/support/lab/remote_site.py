@@ -1,7 +1,5 @@
 """A cluster with two nodes and a witness at the primary site, and dr1 at a remote site behind an optional WAN link."""
 
-from __future__ import annotations
-
 from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.shell import until
 from tests.support.lab.instrumented import Cluster, Lab

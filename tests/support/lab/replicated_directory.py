@@ -1,7 +1,5 @@
 """A cluster whose group has a replicated directory, a server that writes into it, and a client."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A Linux router on the lab's public network, for the policy ``gateway``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.lab.machine import Machine

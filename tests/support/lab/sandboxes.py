@@ -1,7 +1,5 @@
 """Use the sandbox that a drill has kept on a node of a lab cluster."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

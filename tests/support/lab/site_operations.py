@@ -1,7 +1,5 @@
 """Start a cluster with two sites, and lose, recover and move its primary site."""
 
-from __future__ import annotations
-
 from hasys.lab.cluster import (
     address_manifest,
     application_manifest,

@@ -1,7 +1,5 @@
 """Trace which hasys functions the processes of a lab call, when, and from where."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The test environment for two nodes without a third voter, and the assertions that several policies share."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """A lab machine whose power cut discards unsynced writes, and which has a new boot ID at each start."""
 
-from __future__ import annotations
-
 import os
 import threading
 import uuid

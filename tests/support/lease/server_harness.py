@@ -1,7 +1,5 @@
 """Run a lease server against a fake engine and fake guards."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

@@ -1,7 +1,5 @@
 """Cluster objects for the tests of the manager's permissions."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema import max_supported_cluster_level

@@ -1,7 +1,5 @@
 """Connect a manager in the test's process to a cluster of real API servers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A builder for cluster events, as the API delivers them."""
 
-from __future__ import annotations
-
 from google.protobuf.duration_pb2 import Duration
 
 from hasys.model.event_catalog import CATALOG

@@ -1,7 +1,5 @@
 """Fixtures that give each test its own manager database, cloned from a template that is created once."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """A manager in the test's process, and a client that calls its HTTP API as a browser does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

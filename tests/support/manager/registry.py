@@ -1,7 +1,5 @@
 """A manager's real registry of clusters, whose clients call a store in the test's process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

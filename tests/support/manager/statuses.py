@@ -1,7 +1,5 @@
 """Builders for the status responses of a cluster with one group, ``web``."""
 
-from __future__ import annotations
-
 from hasys.v1 import api_pb2 as api
 
 

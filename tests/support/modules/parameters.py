@@ -1,7 +1,5 @@
 """Combinations of parameter values for the built-in modules."""
 
-from __future__ import annotations
-
 import itertools
 
 from hasys.modules.definition import Module, is_condition_met

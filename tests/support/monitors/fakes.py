@@ -1,7 +1,5 @@
 """A fake agent state and command runners for the monitor checks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 

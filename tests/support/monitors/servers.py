@@ -1,7 +1,5 @@
 """Loopback ports and servers for the monitor checks."""
 
-from __future__ import annotations
-
 import http.server
 import threading
 from collections.abc import Iterator

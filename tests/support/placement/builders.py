@@ -1,7 +1,5 @@
 """Build nodes and groups as the leader sees them."""
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 from typing import Any, TypeVar
 

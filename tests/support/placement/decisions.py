@@ -1,7 +1,5 @@
 """Run placement and read its decision by record type."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TypeVar
 

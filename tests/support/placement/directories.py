@@ -1,7 +1,5 @@
 """Cluster views of a group with a replicated directory."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import (

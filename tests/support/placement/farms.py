@@ -1,7 +1,5 @@
 """Cluster views of a farm."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource
 from hasys.model.placement_records import Assignment, GroupRecord, Phase, ResourceState
 from hasys.model.timing import PROFILES

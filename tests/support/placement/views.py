@@ -1,7 +1,5 @@
 """Nodes and cluster views for the tests of the placement policy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Node

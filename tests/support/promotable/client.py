@@ -5,8 +5,6 @@ the log is ``ack NUMBER TIME``, or ``primary NODE PERIOD SENT RECEIVED``. A peri
 responses from a primary. The times are monotonic.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import socket
@@ -76,7 +74,7 @@ def write_numbers(connect: type[Redis | MariaDB], log: int, address: str) -> Non
                 while connection.write(number := next(numbers)):
                     os.write(log, f"ack {number} {time.monotonic()}\n".encode())
                     time.sleep(WRITE_SECONDS)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass
         time.sleep(WRITE_SECONDS)
 
@@ -95,7 +93,7 @@ def probe_role(connect: type[Redis | MariaDB], log: int, node: str, address: str
                     else:
                         period += 1
                     time.sleep(PROBE_SECONDS)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             time.sleep(PROBE_SECONDS)
 
 

@@ -1,7 +1,5 @@
 """The setup of Redis and MariaDB on a lab machine, as docs/advanced/ocf-promotable.md describes it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from abc import ABC, abstractmethod

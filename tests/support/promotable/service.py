@@ -1,7 +1,5 @@
 """A lab cluster that runs one of the promotable examples, while a client writes to it."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

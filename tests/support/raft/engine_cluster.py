@@ -1,7 +1,5 @@
 """A cluster of Raft engines on loopback, with real TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

@@ -1,7 +1,5 @@
 """Build the Raft state of a member without its core, so that one component can be tested in isolation."""
 
-from __future__ import annotations
-
 from hasys.model.timing import PROFILES
 from hasys.store.interfaces import ApplyResult
 from hasys.store.raft.journal import open_journal

@@ -1,7 +1,5 @@
 """Fakes of the guard, store, kernel and drivers, and a harness that runs an agent's reconcilers on them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial

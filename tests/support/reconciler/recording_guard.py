@@ -1,7 +1,5 @@
 """A fake guard that records what it receives."""
 
-from __future__ import annotations
-
 
 class RecordingGuard:
     def __init__(self) -> None:

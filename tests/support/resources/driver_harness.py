@@ -1,7 +1,5 @@
 """Run resource drivers on the real kernel, in a cgroup of their own and without an agent."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import AsyncIterator, Callable

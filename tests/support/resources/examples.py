@@ -1,7 +1,5 @@
 """The resources of the example manifests."""
 
-from __future__ import annotations
-
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource
 from hasys.api.schema.manifest import load

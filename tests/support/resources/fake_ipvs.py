@@ -1,7 +1,5 @@
 """An in-memory IPVS. ``tests/conformance/ipvs.py`` checks it against the IPVS of a real kernel."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 

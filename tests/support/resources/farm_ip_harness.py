@@ -1,7 +1,5 @@
 """A harness for the address of a farm instance."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

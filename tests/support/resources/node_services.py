@@ -1,7 +1,5 @@
 """Node services for tests that create drivers without running them."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Backups and a node configuration for the tests of restore."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 

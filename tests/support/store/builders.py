@@ -1,7 +1,5 @@
 """Build objects, mutations and commands for tests of the store."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.api.schema.kinds import Ref, copy_object

@@ -1,7 +1,5 @@
 """Run the leader's controllers on an in-memory engine. Use virtual time: they take a slow host for a stall."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

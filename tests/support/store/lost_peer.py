@@ -1,7 +1,5 @@
 """The records of a group with a database and directories that ran on a node which is now lost."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.conversion.records import write_record

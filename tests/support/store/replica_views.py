@@ -1,7 +1,5 @@
 """Builders of views for the tests of replica status."""
 
-from __future__ import annotations
-
 from hasys.store.leader import directory_replica_status
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -1,7 +1,5 @@
 """Give the group of a :class:`TwoSites` store each kind of replicated data, as its nodes would record it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.api.schema.kinds import Ref

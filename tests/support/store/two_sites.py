@@ -3,8 +3,6 @@
 n1 and n2 are at the first site; dr1 and dr2 are at the site busan.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref, copy_object

@@ -1,7 +1,5 @@
 """Summaries of the changes that a watch delivers."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import metadata
 from hasys.v1.api_pb2 import WatchResponse
 

@@ -1,7 +1,5 @@
 """An in-process OTLP collector that implements the gRPC services of opentelemetry-proto and keeps every request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager

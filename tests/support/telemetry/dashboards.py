@@ -1,7 +1,5 @@
 """The example alerts and dashboards, and the expressions in them."""
 
-from __future__ import annotations
-
 from tests import ROOT
 
 DASHBOARDS = sorted((ROOT / "examples" / "grafana").glob("*.json"))

@@ -1,7 +1,5 @@
 """Sample data for the metrics exporter."""
 
-from __future__ import annotations
-
 from hasys.node.telemetry.exporter import Exporter
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.failover_events import failover_timeline, lost_node_events

@@ -1,7 +1,5 @@
 """A real Prometheus on the loopback interface, with the example alert rules."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

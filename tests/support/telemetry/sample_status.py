@@ -1,7 +1,5 @@
 """A sample status response of a running cluster."""
 
-from __future__ import annotations
-
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.protobuf_time_conversion import duration

@@ -1,7 +1,5 @@
 """Build objects as they are read from manifests, for the tests that call a workflow."""
 
-from __future__ import annotations
-
 import json
 
 from hasys.api.schema.manifest import load

@@ -1,7 +1,5 @@
 """Test that a virtual IP is rejected if a node or another machine has it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Test which answers to a node's probes count as another machine that has an address."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from unittest.mock import Mock
 

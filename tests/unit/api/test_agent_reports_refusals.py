@@ -1,7 +1,5 @@
 """Test that a group that every node has refused goes to the first node that is repaired, without the backoff."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.client.caller_certificate_identity import NODE, Caller

@@ -1,7 +1,5 @@
 """Test that a leader commits an event once, although the agent repeats its report after a lost reply."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.server.agent_reports import _list_new_events

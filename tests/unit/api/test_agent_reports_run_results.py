@@ -1,7 +1,5 @@
 """Test reports of ``hasys run`` results: only for the node's own running command, once, and bounded in size."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.client.caller_certificate_identity import NODE, Caller

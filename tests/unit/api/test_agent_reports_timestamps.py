@@ -1,7 +1,5 @@
 """Test that events are timestamped by the leader's clock, despite wrong or jumping wall clocks."""
 
-from __future__ import annotations
-
 from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.protobuf_time_conversion import EventClock, duration

@@ -1,7 +1,5 @@
 """Test when a follower forwards to the leader over a network other than the first."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.server.grpc_server import _is_first_path_down

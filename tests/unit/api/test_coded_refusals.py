@@ -1,7 +1,5 @@
 """The code of a refusal reaches another process without the help of its text."""
 
-from __future__ import annotations
-
 import grpc
 import pytest
 

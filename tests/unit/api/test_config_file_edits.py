@@ -1,7 +1,5 @@
 """Tests for the edits and the binary content that the store accepts for a ConfigFile."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

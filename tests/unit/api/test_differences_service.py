@@ -1,7 +1,5 @@
 """Test how the leader compares the facts of nodes, stores their differences and records acceptances."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Test how diverged writes get from a node's disk into the status, and that only a user's choice ends that state."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

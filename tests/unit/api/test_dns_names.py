@@ -1,7 +1,5 @@
 """Test that a DnsName is validated against its group and resolves to the addresses of a node (A29)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

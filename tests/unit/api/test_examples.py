@@ -1,7 +1,5 @@
 """Test that ``hasys apply`` accepts the manifests in examples/."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

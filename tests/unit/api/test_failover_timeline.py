@@ -1,7 +1,5 @@
 """Test how the timeline of a failover is built from recorded events."""
 
-from __future__ import annotations
-
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.failover_events import START_SECONDS, event, failover_timeline, lost_node_events
 from tests.support.messages import english

@@ -1,7 +1,5 @@
 """Test the validation of farms. Each fault is reported in one clear line."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.deletion_checks import check_deletion

@@ -1,7 +1,5 @@
 """Test the reading and writing of single fields as text."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.field_paths import copy_field, default_of, list_changes, read_fields, write_field

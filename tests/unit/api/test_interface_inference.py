@@ -1,7 +1,5 @@
 """Test that a virtual IP without an interface gets the interface that is in the network of its address."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.server.address_conflicts import infer_interfaces

@@ -1,7 +1,5 @@
 """Tests for join tokens, which users read from one screen and type into another."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.join.token import ALPHABET, JOIN_PORT, JoinToken, create_token, parse_token

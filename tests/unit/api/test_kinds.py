@@ -1,7 +1,5 @@
 """Test that every kind of resource is fully registered, and that generic code does not name any of them."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that a load balancer is validated against its address, its servers and its group's start order."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the checks and limits that apply when members are added or removed."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import cast
 

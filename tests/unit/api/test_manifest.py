@@ -1,7 +1,5 @@
 """Test manifest parsing: the reference example, each kind of fault with its line, round trips and fuzzing."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 

@@ -1,7 +1,5 @@
 """Test that the corrections suggested in manifest errors are valid when they are copied verbatim."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

@@ -1,7 +1,5 @@
 """Test Monitor objects: validation, the handling of reported results, and what the status shows."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.client.caller_certificate_identity import Caller

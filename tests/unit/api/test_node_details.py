@@ -1,7 +1,5 @@
 """Test how the API derives the state of a rolling run from the plan file and its lock."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test the client against a server that does not know the newest kind of a group's members, as during an upgrade."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that a new primary of two nodes waits until the leader knows what the other node has written."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test which requests begin, redirect or undo a policy change, and what the leader writes and reports meanwhile."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import cast

@@ -1,7 +1,5 @@
 """Tests for the validation of Pooler resources."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.field_rules import fill_defaults

@@ -1,7 +1,5 @@
 """Tests for the results that the leader derives from drills and moves, and for how the status shows them."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema import proofs

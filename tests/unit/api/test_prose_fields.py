@@ -1,7 +1,5 @@
 """Tests that the codes of messages cross gRPC and JSON, and stay out of what scripts read."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

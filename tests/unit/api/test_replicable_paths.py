@@ -1,7 +1,5 @@
 """Tests for the paths and exclusions that a ReplicatedDirectory accepts."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.kinds.replicated_directory import KIND

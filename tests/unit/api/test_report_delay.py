@@ -1,7 +1,5 @@
 """Test the estimate of a report's transit time, which needs no synchronized clocks."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

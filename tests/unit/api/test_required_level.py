@@ -1,7 +1,5 @@
 """Tests that admission requires the cluster level of an object's newest feature."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import wrap
 from hasys.api.server.resources_service import _required_cluster_level
 from hasys.model import cluster_level

@@ -1,7 +1,5 @@
 """A watch that moves from one survivor to another with lower resource versions."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.client.resumable_watch import WatchMerger

@@ -1,7 +1,5 @@
 """Test that responses reveal nothing about hidden groups, not even through the codes of their messages."""
 
-from __future__ import annotations
-
 import pytest
 from google.protobuf.message import Message
 

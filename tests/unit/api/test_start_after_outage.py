@@ -1,7 +1,5 @@
 """Test that the last Active waits, instead of failing, while the leader chooses a replica after a total outage."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

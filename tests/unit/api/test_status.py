@@ -1,7 +1,5 @@
 """Test the Status service: delta streams, shared snapshots, and yielding to other tasks in large clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """A refusal fits into the 8 KiB of trailers that a gRPC client with default settings accepts."""
 
-from __future__ import annotations
-
 from string import punctuation
 from urllib.parse import quote
 

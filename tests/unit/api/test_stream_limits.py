@@ -1,7 +1,5 @@
 """Test the limits on open streams, in total and per caller."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

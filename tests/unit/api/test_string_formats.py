@@ -1,7 +1,5 @@
 """Test that ``runsIn`` accepts only the cgroup of a single program, because everything in it is killed."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.string_formats import check_cgroup

@@ -1,7 +1,5 @@
 """Tests that people read the standard terms, that input may have either name, and that JSON keeps the API's."""
 
-from __future__ import annotations
-
 import io
 import re
 import zipfile

@@ -1,7 +1,5 @@
 """Test that a connection of the API tunnel reads no file on the event loop, which a hung disk would stall."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import shutil

@@ -1,7 +1,5 @@
 """Test validation across objects (names, groups, nodes, dependencies, addresses) and of operations."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any

@@ -1,7 +1,5 @@
 """Test the validation of a virtual IP that is announced by BGP, and the interfaces that it uses."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.kinds import virtual_ip

@@ -1,7 +1,5 @@
 """Test that a group can have a different virtual IP at another site (A25)."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema import virtual_ip_interfaces

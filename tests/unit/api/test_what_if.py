@@ -1,7 +1,5 @@
 """Test the WhatIf service, which predicts the effect of an operation or a node loss from the leader's state."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

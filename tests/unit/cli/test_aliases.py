@@ -1,7 +1,5 @@
 """Tests that ``hasys uninstall`` and ``hasys upgrade`` do what their older equivalents do, and nothing more."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests for ``hasys check``, which prints only the line that a monitoring system expects."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for commands that open several client sessions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """Tests for how a command chooses its cluster when no context is given."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

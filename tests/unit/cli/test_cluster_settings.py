@@ -1,7 +1,5 @@
 """Test which Cluster ``hasys config set cluster`` applies."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.cluster_timing import complete_timing

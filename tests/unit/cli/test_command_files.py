@@ -1,7 +1,5 @@
 """Tests for command files (A20): the operations that each file requests for this node, and that each runs once."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test which sequences of ``backup setup``, ``backup disable`` and ``apply`` let a group write to a stanza."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

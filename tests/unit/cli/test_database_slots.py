@@ -1,7 +1,5 @@
 """Test that a slot is shown as surviving only if every replica that can take over has a copy of it."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.slot_survival import slot_survival

@@ -1,7 +1,5 @@
 """Test the summary lines in the status of a PostgreSQL database."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.cli.output.database_status import render_database

@@ -1,7 +1,5 @@
 """Test ``hasys diff``, and the question before a planned move to a node that differs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests for the full-text search of the manual."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Test that ``hasys doctor`` touches no file of a frozen group, whose replicated directories block every access."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import MagicMock

@@ -1,7 +1,5 @@
 """Tests that ``hasys doctor`` prints standard terms for users and keeps the JSON values for scripts."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

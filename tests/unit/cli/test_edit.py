@@ -1,7 +1,5 @@
 """Tests for ``hasys edit`` with the real API and store."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests for the filters of ``hasys events`` and for parsing time arguments."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Tests for the failover timeline of ``hasys history GROUP`` as text, JSON and SVG."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """Tests for farms in the CLI. A farm appears as one group, and its instances appear only when they are named."""
 
-from __future__ import annotations
-
 from hasys.api.schema.json_output import status_json
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.v1 import objects_pb2 as pb

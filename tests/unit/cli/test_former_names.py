@@ -1,7 +1,5 @@
 """Test that former commands and flags reach the same code as their current spelling, and that the help hides them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

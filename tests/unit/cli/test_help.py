@@ -1,7 +1,5 @@
 """Tests for the overview in ``hasys --help`` and for the examples of the commands."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Test that hints name the recommended command, in a form that works when it is typed."""
 
-from __future__ import annotations
-
 import re
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Test that ``hasys invite`` does not replace a node that may hold groups in the last-node mode."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests that the CLI prints Korean for users when it is selected, and never for scripts."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

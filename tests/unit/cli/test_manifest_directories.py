@@ -1,7 +1,5 @@
 """Test which files of a directory ``hasys apply`` reads, and that ``--prune`` spares what the others define."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that manual pages are reflowed for a terminal without breaking text that users read or copy."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

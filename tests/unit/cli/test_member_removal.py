@@ -1,7 +1,5 @@
 """Test the warnings of ``hasys member remove`` when two servers remain."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from unittest.mock import create_autospec
 

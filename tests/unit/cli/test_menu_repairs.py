@@ -1,7 +1,5 @@
 """Test which repairs the console menu offers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

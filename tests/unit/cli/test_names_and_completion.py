@@ -1,7 +1,5 @@
 """Tests for shell completion and for the argument forms that users know from kubectl, pcs, crm and systemctl."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

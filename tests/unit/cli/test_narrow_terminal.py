@@ -1,7 +1,5 @@
 """Tests for output on narrow terminals, such as 80 columns, with the long names of a real factory."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 

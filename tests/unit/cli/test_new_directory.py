@@ -1,7 +1,5 @@
 """Tests for ``hasys new directory``: how it normalizes the path, and which addresses it creates for other sites."""
 
-from __future__ import annotations
-
 from ipaddress import ip_interface
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for ``hasys new postgresql``: the checks before it touches a disk, and the validity of its manifest."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """Tests for ``apply``, ``get``, ``describe``, ``delete``, ``events`` and ``history`` with the real API."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

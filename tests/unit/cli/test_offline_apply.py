@@ -1,7 +1,5 @@
 """Tests for validating manifests without a cluster."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import NoReturn

@@ -1,7 +1,5 @@
 """Tests for the commands that request operations: the spec that each one sends, and its output and exit status."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

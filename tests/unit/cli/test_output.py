@@ -1,7 +1,5 @@
 """Tests that tables lose no text on a terminal, however narrow the terminal is."""
 
-from __future__ import annotations
-
 import io
 import textwrap
 from datetime import UTC, datetime

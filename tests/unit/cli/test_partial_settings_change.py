@@ -1,7 +1,5 @@
 """Test ``hasys config set cluster`` when a node is down or refuses the change."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

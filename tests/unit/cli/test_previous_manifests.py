@@ -1,7 +1,5 @@
 """Tests for ``hasys get --previous``, which prints an earlier version of an object so that a change can be undone."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """``hasys recover`` on a server with a node.yaml that cannot be loaded."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The losses that ``hasys recover`` adds to the leader's forecasts."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

@@ -1,7 +1,5 @@
 """The checks and warnings with which standalone mode begins and ends."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

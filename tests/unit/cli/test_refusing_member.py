@@ -1,7 +1,5 @@
 """Test the headline of ``hasys status`` for a member that is running, but refuses a certificate."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.protobuf_time_conversion import format_time

@@ -1,7 +1,5 @@
 """Test which replicas ``hasys replica rebuild`` chooses, and that it refuses one that may be the only good one."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for what the command line prints about the tasks of the manager's forms."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from typing import cast

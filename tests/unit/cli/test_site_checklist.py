@@ -1,7 +1,5 @@
 """Tests that the checklist for the loss of a site (A25) fits on one printed page in both languages."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

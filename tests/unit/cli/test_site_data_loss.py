@@ -1,7 +1,5 @@
 """Tests that ``hasys site recover`` reports the loss of every kind of data before it prompts for confirmation."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from types import SimpleNamespace

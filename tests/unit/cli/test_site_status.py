@@ -1,7 +1,5 @@
 """Tests that the tables show the true roles and resource states of a cluster that has several sites."""
 
-from __future__ import annotations
-
 from rich.console import Console
 
 from hasys.api.schema.displayed_status import effective_role

@@ -1,7 +1,5 @@
 """Tests that ``hasys site move`` stops nothing before the replicas are in sync and ends a futile outage early."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests that ``hasys site yield`` stops the site that responds, and no service of the other site."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

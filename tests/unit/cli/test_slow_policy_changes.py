@@ -1,7 +1,5 @@
 """Test that commands outlast a policy change whose steps each take a long lease."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from unittest.mock import AsyncMock, Mock
 

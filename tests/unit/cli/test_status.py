@@ -1,7 +1,5 @@
 """Tests for ``hasys status``: JSON that matches docs/reference/json.md, and human-readable output."""
 
-from __future__ import annotations
-
 import json
 import re
 from enum import StrEnum

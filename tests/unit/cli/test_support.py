@@ -1,7 +1,5 @@
 """Tests for the support bundle, which contains everything that remote support needs and no secrets."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The commands tell the same story about one of two servers, and advise only what is needed."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests for the logic of ``hasys top`` without its widgets: table rows, detail pages and action prompts."""
 
-from __future__ import annotations
-
 import pytest
 from google.protobuf.duration_pb2 import Duration
 from rich.console import Console

@@ -1,7 +1,5 @@
 """Tests for ``hasys try``, which runs a monitor once, and ``hasys networks``, which shows the network paths."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for ``hasys volume``: the plan for two nodes, the DRBD and systemd files, and the preflight checks."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

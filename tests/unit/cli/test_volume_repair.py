@@ -1,7 +1,5 @@
 """Tests for resolving a split brain, and for verifying, growing and removing a volume with ``hasys volume``."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Callable

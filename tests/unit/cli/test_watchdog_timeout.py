@@ -1,7 +1,5 @@
 """Test that ``hasys config`` arms no watchdog that is too short for the cluster's lease."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Tests for ``hasys what-if`` and ``--dry-run``, which describe what would happen and change nothing."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the edit of the server list in a member's client.yaml."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

@@ -1,7 +1,5 @@
 """Test failure detection that is set as a heartbeat interval and a number of misses."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

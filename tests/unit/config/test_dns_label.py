@@ -1,7 +1,5 @@
 """Tests that a name with a trailing newline is not a DNS label."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.errors import HasysError

@@ -1,7 +1,5 @@
 """Tests for the ``log`` section of node.yaml, which sets the format and size limits of the process logs."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

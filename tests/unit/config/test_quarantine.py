@@ -1,7 +1,5 @@
 """Check that the quarantine preserves data through crashes, full disks and corrupt records."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

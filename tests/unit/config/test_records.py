@@ -1,7 +1,5 @@
 """Test records across crashes, with earlier versions, and with damage to both files."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

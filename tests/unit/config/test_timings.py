@@ -1,7 +1,5 @@
 """Check that timing profiles and previously stored timings keep their meaning across versions."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for the ``watchdog`` section of node.yaml and for the watchdog check of ``hasys doctor``."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

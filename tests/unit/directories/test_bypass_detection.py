@@ -1,7 +1,5 @@
 """Test that a bind mount whose writes would bypass the worker is reported, and that a harmless one is not."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.directories.storage import bypassing_writer_detection

@@ -1,7 +1,5 @@
 """Test that a change set has exactly the written pages, and never silently loses a change at its limit."""
 
-from __future__ import annotations
-
 import json
 import random
 

@@ -1,7 +1,5 @@
 """Tests for the primary's schedule of checkpoints, and its record of them when the nodes of the group change."""
 
-from __future__ import annotations
-
 from itertools import count
 from unittest.mock import Mock
 

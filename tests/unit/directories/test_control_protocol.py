@@ -1,7 +1,5 @@
 """Test that messages between agent and worker round-trip, and that invalid input is reported precisely."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.directories import control_protocol

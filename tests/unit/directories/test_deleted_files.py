@@ -1,7 +1,5 @@
 """Test that large deleted files are closed in a thread, and that their space counts as available."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """Test that only a long queue is shortened during a handover."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests for matching the paths and patterns of ``exclude``."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that the replica metadata and the write-intent log survive a power cut at any byte and have a single owner."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

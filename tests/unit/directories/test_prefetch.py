@@ -1,7 +1,5 @@
 """Test that prefetching leaves no trace."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from pathlib import Path

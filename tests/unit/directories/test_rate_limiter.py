@@ -1,7 +1,5 @@
 """Test that replication to a remote site does not saturate the WAN link, whatever its bandwidth."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.directories.worker.rate_limiter import MAX_QUEUE_DELAY_US, SAMPLE_SECONDS, UNLIMITED, next_rate

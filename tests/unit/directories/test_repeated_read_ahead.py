@@ -1,7 +1,5 @@
 """Test that the second phase of a resync needs no thread for the entries that the first has just read."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the order of the stages of a write on the primary."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterator, Sequence

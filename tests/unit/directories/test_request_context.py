@@ -1,7 +1,5 @@
 """Test changes to a file between the arrival of a request and the moment when it may run."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

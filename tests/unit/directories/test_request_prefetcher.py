@@ -1,7 +1,5 @@
 """Test when a deferred request reaches its handler."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import Mock

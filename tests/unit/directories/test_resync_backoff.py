@@ -1,7 +1,5 @@
 """Tests that the backoff between failed resync passes stays bounded."""
 
-from __future__ import annotations
-
 from unittest.mock import MagicMock
 
 from hasys.directories.protocol.resync_sender import ResyncSender

@@ -1,7 +1,5 @@
 """Test the progress of a resync as an operator sees it: the remaining work, the rate, and stalls."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import Mock

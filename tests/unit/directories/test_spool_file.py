@@ -1,7 +1,5 @@
 """Test that a spooled batch survives a restart if and only if it was sealed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path

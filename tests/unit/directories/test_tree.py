@@ -1,7 +1,5 @@
 """Test the file descriptor cache of a directory tree."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test the stored position of a verification, including the files that earlier releases and crashes leave."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import Mock

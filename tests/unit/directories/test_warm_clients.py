@@ -1,7 +1,5 @@
 """Test the prediction of which clients need no prefetch."""
 
-from __future__ import annotations
-
 from hasys.directories.fs.warm_clients import COLD_SECONDS, HITS_UNTIL_WARM, MAX_CLIENTS, WarmClients
 
 

@@ -1,7 +1,5 @@
 """Test which long work on a replica counts as progress."""
 
-from __future__ import annotations
-
 from hasys.directories.protocol.pending_writes import MAX_BUSY_DISK_WAIT_SECONDS
 from hasys.directories.worker.work_progress import WorkProgress
 

@@ -1,7 +1,5 @@
 """Test the address filter against a model of the kernel, with a process that may pause between any two steps."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 

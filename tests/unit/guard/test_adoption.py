@@ -1,7 +1,5 @@
 """Test that the guard takes a live address under its filter, and releases it, without ever blocking it."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.guard.fence_plan_entries import Address, AddressEntry, CgroupEntry

@@ -1,7 +1,5 @@
 """Test the arbiter disk of a two-node cluster: its contents, what is refused, and how the guard uses it."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Test the text form of an arbiter, the credentials file, the signature of S3 requests, and damaged records."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 from contextlib import suppress

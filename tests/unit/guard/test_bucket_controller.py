@@ -1,7 +1,5 @@
 """Test how the guard controls a farm's buckets: they close first, open last, and stay open after no failure."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that a node does not start a group by its ownership token while a clone or its peer may be running it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

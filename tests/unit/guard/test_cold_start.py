@@ -1,7 +1,5 @@
 """Test that a granted group does not start beside a server that runs it without a store."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.guard.state_file import AgentProcess, PersistentState

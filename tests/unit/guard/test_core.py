@@ -1,7 +1,5 @@
 """Test how the guard handles grants, plans, and failures of the kernel and the disk."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test what a guard records in its crash log before a possible reset, and what the next boot's guard reports."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Mapping

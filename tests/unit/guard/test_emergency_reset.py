@@ -3,8 +3,6 @@
 The reset must happen before other nodes use the disk, and no earlier than necessary.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry, MountEntry

@@ -3,8 +3,6 @@
 tests/integration/guard/kernel/test_farm_filter.py tests their effect on traffic.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Test the order of the fencing steps, their retries, and the reporting of anything that cannot be killed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import get_args
 

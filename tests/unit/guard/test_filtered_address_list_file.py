@@ -1,7 +1,5 @@
 """Test that the filtered addresses are saved, so that they are filtered again right after a reboot."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from pathlib import Path

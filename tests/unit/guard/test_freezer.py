@@ -1,7 +1,5 @@
 """Test how the guard freezes a group whose lease expires, and when it thaws or fences that group."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test the guard under the ``gateway`` policy, with a scripted peer and router."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the restart watchdog, which ensures that no process outlives the lease when a guard fails to come back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that a group with hundreds of addresses needs no more kernel queries than a group with a few."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the ownership tokens of two nodes without a third voter: the order of their writes, and what ends a token."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Mapping

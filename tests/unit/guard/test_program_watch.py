@@ -1,7 +1,5 @@
 """Test which ends of programs the guard takes for a crash that no agent handles."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

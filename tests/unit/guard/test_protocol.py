@@ -1,7 +1,5 @@
 """Test the protocol between agent and guard: valid requests round-trip, and everything else is refused."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

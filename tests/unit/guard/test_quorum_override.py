@@ -1,7 +1,5 @@
 """Test a guard under an operator's quorum override: what is persisted, what is reported, and what ends it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

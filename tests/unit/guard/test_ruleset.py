@@ -1,7 +1,5 @@
 """Test the generation of the address filter's nftables table and the parsing of its listings."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Test that the guard's persistent state survives a restart and never moves back to an older plan."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

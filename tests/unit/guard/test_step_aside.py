@@ -1,7 +1,5 @@
 """Test when the guard of a pair yields its groups, with a scripted peer."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Test the guard's probes of the stores on other machines, in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.guard.store_reachability_probe import INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS

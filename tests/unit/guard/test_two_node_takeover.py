@@ -1,7 +1,5 @@
 """Test when the guard of a two-node cluster takes a group over under ``alone-allowed``, and what prevents it."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

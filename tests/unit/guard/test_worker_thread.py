@@ -1,7 +1,5 @@
 """Tests that the guard's worker threads answer every request, even after an unexpected exception."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

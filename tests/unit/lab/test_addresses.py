@@ -1,7 +1,5 @@
 """Tests that rtnetlink address messages are parsed as linux/if_addr.h defines them and other messages are ignored."""
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 

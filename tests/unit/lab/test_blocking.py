@@ -1,7 +1,5 @@
 """Tests for the detection of blocking disk I/O on an event loop. The same I/O is allowed in a worker thread."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

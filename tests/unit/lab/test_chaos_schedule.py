@@ -1,7 +1,5 @@
 """Tests for the fault schedule generator of ``make chaos`` and for its model of when a damaged cluster must serve."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.randomized.storm.fault_state import FaultState

@@ -1,7 +1,5 @@
 """Tests that a lab cluster reports the current state of its groups, however far its status feed lags."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for the requirements of the demo, and for the address of its page."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the schedule generator of ``make disasters``."""
 
-from __future__ import annotations
-
 from tests.e2e.randomized.disasters.schedule import (
     FIRST_ACTION_WEIGHTS,
     LATER_ACTION_WEIGHTS,

@@ -2,8 +2,6 @@
 data.
 """
 
-from __future__ import annotations
-
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from tests.support.lab.exclusive_resources import UNIT, Disk, Program, exclusive_resources_of
 from tests.support.lab.instrumented import disk_manifest

@@ -1,7 +1,5 @@
 """Tests that the watcher's request frames are well-formed and that only matching replies are accepted."""
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 

@@ -3,8 +3,6 @@
 Fixed samples check exact results. Generated samples check that there are no false negatives or false positives.
 """
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

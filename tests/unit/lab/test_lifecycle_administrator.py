@@ -1,7 +1,5 @@
 """Test how the administrator of the life-cycle test reads hasys, and the rule that it applies."""
 
-from __future__ import annotations
-
 import math
 from datetime import UTC, datetime
 

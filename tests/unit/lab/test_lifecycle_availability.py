@@ -1,7 +1,5 @@
 """Tests for the comparison of hasys with an unclustered control, with synthetic histories."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 import pytest

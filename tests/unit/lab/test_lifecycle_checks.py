@@ -1,7 +1,5 @@
 """Tests for the checks of the lifecycle test, with synthetic histories."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.randomized.lifecycle.checks import status_error, unexcused

@@ -1,7 +1,5 @@
 """Test the verdict on an episode of lasting faults, with scripted clients and in virtual time."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import nullcontext

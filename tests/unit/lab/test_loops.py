@@ -1,7 +1,5 @@
 """Tests for the event loop class that the test suite uses."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

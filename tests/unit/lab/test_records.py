@@ -1,7 +1,5 @@
 """Tests that the lab can read, at any moment, exactly what a probe has recorded."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

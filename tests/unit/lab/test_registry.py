@@ -1,7 +1,5 @@
 """Tests for the cleanup of stale labs when several labs start at the same time."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the client's timeline in the demo shows what the probe recorded."""
 
-from __future__ import annotations
-
 from hasys.lab.records import Question
 from hasys.lab.screen import answered_share
 

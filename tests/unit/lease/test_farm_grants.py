@@ -1,7 +1,5 @@
 """Test each rule by which the leader and the guards hand over the buckets of a farm."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Test each rule of the leader's side of the lease protocol. All times are seconds on the leader's clock."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 

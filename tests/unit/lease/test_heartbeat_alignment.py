@@ -1,7 +1,5 @@
 """Test that keep-alives are aligned to the leader's heartbeats without exceeding the configured period."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Test each rule of the guard's side of the lease protocol. All times are seconds on the guard's clock."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Test which reports let the leader of a two-node cluster grant a group to the other node."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the rules of a policy change that the simulation does not reach: a third server, programs and farms."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

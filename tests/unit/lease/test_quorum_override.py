@@ -3,8 +3,6 @@
 Times are seconds on the clock of the side under test.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Mapping
 from dataclasses import replace

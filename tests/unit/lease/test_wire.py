@@ -1,7 +1,5 @@
 """Test the wire format of lease datagrams: what is refused, for which reason, and that no other outcome exists."""
 
-from __future__ import annotations
-
 import hmac
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests for the choice of the cgroup hierarchy, and for the code that replaces missing files of version 2."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test which activity of a process counts as work on its data."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

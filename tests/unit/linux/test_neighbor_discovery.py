@@ -1,7 +1,5 @@
 """Tests that an ARP listener drains its whole socket buffer in one probe round."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from hasys.linux.neighbor_discovery import ArpListener

@@ -1,7 +1,5 @@
 """Test the packets of the policy ``gateway``, and the recognition of virtual routers."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.linux.router_frames import ETH_P_IP, build_udp_packet, parse_udp_payload, virtual_router_kind

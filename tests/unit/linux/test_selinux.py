@@ -1,7 +1,5 @@
 """SELinux labels, against a fake kernel and policy. tests/e2e/vm/test_selinux.py uses the real ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

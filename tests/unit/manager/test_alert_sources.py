@@ -1,7 +1,5 @@
 """Tests for the parts of the live state that the page's alerts depend on: failovers and simultaneous Actives."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.manager.cluster_state import ClusterState

@@ -1,7 +1,5 @@
 """Tests that the web UI shows no outdated report as current and no group name that the user may not see."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.client.status_delta_merger import StatusMerger

@@ -1,7 +1,5 @@
 """Tests for the identity of watched clusters when the manager enrolls, and enrolls again."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

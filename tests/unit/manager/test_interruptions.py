@@ -1,7 +1,5 @@
 """Tests for deriving a group's interruptions from its events, and for classifying them as planned or not."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.manager.history.availability_calculation import AvailabilityRecord, compute_availability

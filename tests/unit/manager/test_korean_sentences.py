@@ -1,7 +1,5 @@
 """Tests that the manager turns a chain of nested reasons into Korean sentences."""
 
-from __future__ import annotations
-
 from hasys.manager.translation import translate_text
 from hasys.model.coded_messages import msg
 

@@ -1,7 +1,5 @@
 """Tests for the live update stream to a user's browser: the full state first, then only the changes."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

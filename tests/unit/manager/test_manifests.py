@@ -1,7 +1,5 @@
 """Tests that the web UI's forms and YAML manifests are converted by one implementation and stay equivalent."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for modules in the web UI: their questions, and the manifest that is rendered from the answers."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the manager watches a cluster whose version, or whose leader's version, lacks some object kinds."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for the rules that a new password must meet."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.manager.auth.password_policy import check_password

@@ -1,7 +1,5 @@
 """Tests that the manager derives the same permissions from ``Access`` objects as the cluster does."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_state import ClusterState, SentRevisions

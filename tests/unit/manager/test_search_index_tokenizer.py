@@ -1,7 +1,5 @@
 """Test the terms under which an event is indexed."""
 
-from __future__ import annotations
-
 from hasys.manager.history.search_index_tokenizer import event_index_terms, field_term
 from hasys.v1 import objects_pb2 as pb
 

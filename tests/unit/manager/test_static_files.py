@@ -1,7 +1,5 @@
 """Tests for serving the static files of the built web UI and of the online help."""
 
-from __future__ import annotations
-
 import gzip
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for the translation of responses, errors and the live stream for the browser."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test the order of the steps of an adoption under every kind of interruption."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

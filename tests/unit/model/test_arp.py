@@ -1,7 +1,5 @@
 """Tests that built ARP frames parse back to their claim, and that other data yields no claim."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a message keeps its code and arguments wherever the documentation says that it does."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 

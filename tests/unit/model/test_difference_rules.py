@@ -1,7 +1,5 @@
 """Test which differences between two nodes count, and which of them are breaking."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.difference_rules import NodeFact, assess

@@ -1,7 +1,5 @@
 """Tests for selecting the line of a program's output that explains its failure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

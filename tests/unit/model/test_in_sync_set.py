@@ -1,7 +1,5 @@
 """Tests for the in-sync set of a group's directory replicas, and for the rules about which node may change it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for parsing and querying the kernel's mount table."""
 
-from __future__ import annotations
-
 from hasys.model.mount_table import Mount, is_mount_of, mount_at, mounts_under, parse_mountinfo
 
 MOUNTINFO = """\

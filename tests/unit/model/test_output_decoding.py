@@ -1,7 +1,5 @@
 """Test that the output of a program is readable in any mixture of encodings."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.output_decoding import decode_output

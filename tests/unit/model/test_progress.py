@@ -1,7 +1,5 @@
 """Test the estimate of the rate and the remaining time of long work."""
 
-from __future__ import annotations
-
 from hasys.model.progress import ProgressEstimator, describe_progress
 from tests.support.messages import has_message
 

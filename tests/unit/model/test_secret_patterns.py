@@ -1,7 +1,5 @@
 """Test which configuration files count as having a password."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.secret_patterns import sets_password

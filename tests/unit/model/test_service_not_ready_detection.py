@@ -1,7 +1,5 @@
 """Tests for distinguishing a service that is not ready yet from one that has failed."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.service_not_ready_detection import is_temporarily_not_ready

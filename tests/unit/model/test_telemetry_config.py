@@ -1,7 +1,5 @@
 """Tests for the ``telemetry`` section of node.yaml. Each error names the field and the fix."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for decoding text files saved by users. An ambiguous encoding is rejected rather than guessed."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.errors import Refused

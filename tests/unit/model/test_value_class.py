@@ -1,7 +1,5 @@
 """Test that ``value_class`` behaves like the frozen dataclass that it replaces."""
 
-from __future__ import annotations
-
 import operator
 from dataclasses import asdict, dataclass, field, replace
 from itertools import product

@@ -1,7 +1,5 @@
 """Test weekly time windows."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

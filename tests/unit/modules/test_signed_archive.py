@@ -1,7 +1,5 @@
 """Tests for module archives. An archive is either intact and signed, or refused before its contents are read."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for rendering module templates. A parameter stays a single value, and errors name their line."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Tests for the check that decides whether this node's database replica may serve reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.monitors.check_factory import with_defaults

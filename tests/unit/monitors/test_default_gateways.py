@@ -1,7 +1,5 @@
 """Tests for reading the default gateways from the kernel's routing tables."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests for when an interface counts as faulty, at which fault level, and when it is trusted again."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for deriving monitor states and actions from check results: thresholds, delays, restarts and recovery."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Tests for which neighbors the network monitor probes, and how it uses its ARP listeners."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for the task that runs one monitor, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 

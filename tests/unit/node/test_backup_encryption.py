@@ -1,7 +1,5 @@
 """Test how the passphrase of a cluster backup is read from its file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for tailing the logs of child processes: complete lines only, no blocking, and bounded disk usage."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The files and the supervision of a Compose project, with a fake Docker."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that ``hasys doctor`` names the groups that a shutdown without a majority would kill."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

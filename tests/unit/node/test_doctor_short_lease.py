@@ -1,7 +1,5 @@
 """Test the reasons for which ``hasys doctor`` advises against the profile ``fastest``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that an unreadable command file does not cause other commands to be lost."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

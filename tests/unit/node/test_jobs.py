@@ -1,7 +1,5 @@
 """Test a job while systemd fails or does not respond, as when the job upgrades it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

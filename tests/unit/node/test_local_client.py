@@ -1,7 +1,5 @@
 """Test which calls of a workflow reach the agent on a node without a majority."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that mount points are returned without the kernel's octal escapes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The choice of a recovery step, and the rules for its confirmation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The unit that continues ``hasys rolling`` after a reboot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

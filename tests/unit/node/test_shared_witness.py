@@ -1,7 +1,5 @@
 """Test the parts of the shared witness that need no running store."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

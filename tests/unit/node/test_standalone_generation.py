@@ -1,7 +1,5 @@
 """The state with which the store starts after standalone mode, wherever the command was interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

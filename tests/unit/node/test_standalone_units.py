@@ -1,7 +1,5 @@
 """The systemd units that run a group in standalone mode."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from pathlib import Path

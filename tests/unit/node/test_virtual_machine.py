@@ -1,7 +1,5 @@
 """Test the advice that ``hasys init`` gives on a virtual machine."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Check that the witness program rejects invalid invocations with a one-line error."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

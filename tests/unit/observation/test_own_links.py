@@ -1,7 +1,5 @@
 """A server whose own links are down cannot be told that the others are off, unless the link is a pair's own cable."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any

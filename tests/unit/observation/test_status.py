@@ -1,7 +1,5 @@
 """Test what the status says of a node and its groups while there is no leader."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test which groups a node gives up when its agent is lost."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

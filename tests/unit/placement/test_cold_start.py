@@ -1,7 +1,5 @@
 """Test the wait for a group's preferred node after the cluster has started."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test where a database moves in quorum mode and in asynchronous mode."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

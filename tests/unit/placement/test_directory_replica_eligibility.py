@@ -3,8 +3,6 @@
 A rebooted replica is used only when no in-sync replica is reachable.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

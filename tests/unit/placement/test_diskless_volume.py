@@ -1,7 +1,5 @@
 """Test when a group leaves a node on which the disk of its volume has failed."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.cluster_view import Resource

@@ -1,7 +1,5 @@
 """Test a node's role in a group, and the explanation of why a node is not a Standby."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

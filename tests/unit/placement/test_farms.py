@@ -1,7 +1,5 @@
 """Test which share of a farm's buckets each node gets, and when."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

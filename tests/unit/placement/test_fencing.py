@@ -1,7 +1,5 @@
 """Test when a lost node is fenced by a fence agent, by which node, and what follows from success or failure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

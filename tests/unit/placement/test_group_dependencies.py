@@ -1,7 +1,5 @@
 """Test how a group waits for the groups it needs, in cases that tests/scenarios (e5-needs-*) do not cover."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource

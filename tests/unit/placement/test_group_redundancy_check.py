@@ -1,7 +1,5 @@
 """Test when a node counts as lost (A17), and when a group would not survive the loss of its node (A30)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

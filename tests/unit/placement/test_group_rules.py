@@ -1,7 +1,5 @@
 """Test the placement rules with replicas and sites. The scenarios ``rules-*`` cover the other cases."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the leader's part in the restart of a group that is not a farm."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that a planned move waits for running scheduled jobs, and that nothing else does."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

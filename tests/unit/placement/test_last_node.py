@@ -1,7 +1,5 @@
 """Test placement in the last-node mode, in which a lost node may still be serving."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

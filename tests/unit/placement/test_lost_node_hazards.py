@@ -1,7 +1,5 @@
 """Test which groups wait until a lost node is known to have stopped, and what the status says about them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -3,8 +3,6 @@
 The replica metadata that a deleted group left behind must not overrule the user's choice.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Test how failed monitors affect the placement of a group."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test when and where a network fault on the Active moves its group."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, NodeObservation, Role

@@ -1,7 +1,5 @@
 """Test when a node counts as lost: in time for the failover, but never for a brief outage or a leader change."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the severity and the cause of the events with which operations end."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -3,8 +3,6 @@
 A forced move must not rely on a final batch from the primary.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test what an unmet placement precondition (a closed gate) prevents and what it does not (A15)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group

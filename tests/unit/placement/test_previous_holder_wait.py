@@ -1,7 +1,5 @@
 """Test that an assignment records exactly those previous holders that may still hold the group."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Test which instance of a promotable OCF resource may be promoted."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test how placement handles a group that a node holds by a quorum override once the quorum is restored."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 

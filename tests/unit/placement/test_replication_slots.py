@@ -1,7 +1,5 @@
 """Test that a planned move keeps the logical replication slots of a database, and that they never delay a failover."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

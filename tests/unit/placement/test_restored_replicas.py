@@ -1,7 +1,5 @@
 """Test that a restored group starts only from a replica that is proven to be the newest, or that a user chose."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

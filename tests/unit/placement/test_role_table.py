@@ -1,7 +1,5 @@
 """Test each cell of the role table against the statements of the failure matrix."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test ``hasys run`` as an operation, which starts on a live node and ends with its report or at a deadline."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Operation, OperationType

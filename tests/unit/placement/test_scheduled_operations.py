@@ -1,7 +1,5 @@
 """Test that scheduled operations start and end on time, across leader changes and clock adjustments."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that a group moves to another site only on an operator's command (A25)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

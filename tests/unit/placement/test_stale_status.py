@@ -1,7 +1,5 @@
 """Test that a resource status from before a reboot never makes a group appear to be running."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource
 from hasys.model.placement_records import Assignment, GroupRecord, Phase, ResourceState, boot_hash
 from hasys.model.timing import PROFILES

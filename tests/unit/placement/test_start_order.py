@@ -1,7 +1,5 @@
 """Tests for the start and stop order of a group's resources (B7), in hasys/placement/start_order.py."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

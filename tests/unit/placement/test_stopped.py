@@ -1,7 +1,5 @@
 """Test stopping a group by an operator's command: when the stop is refused, and what starts the group again."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

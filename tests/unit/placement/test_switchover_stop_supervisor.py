@@ -1,7 +1,5 @@
 """Test a planned move from a node that cannot release a disk."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Operation, OperationType, Resource

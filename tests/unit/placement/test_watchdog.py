@@ -1,7 +1,5 @@
 """Test that a node's watchdog is recorded while the node is reachable, because a later leader may never reach it."""
 
-from __future__ import annotations
-
 from hasys.model.cluster_view import ClusterView, Node, NodeObservation
 from hasys.model.placement_records import NodeRecord
 from hasys.model.timing import PROFILES

@@ -1,7 +1,5 @@
 """The logic of the Windows support that needs no Windows."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NoReturn
 

@@ -1,7 +1,5 @@
 """Tests that a virtual IP is degraded for as long as another host claims its address."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 

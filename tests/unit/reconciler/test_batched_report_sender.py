@@ -1,7 +1,5 @@
 """Tests for which observed statuses and events reach the store, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

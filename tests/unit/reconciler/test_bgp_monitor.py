@@ -1,7 +1,5 @@
 """Test the faults that the BGP monitor derives from the daemon's state, in virtual time, and the order of the MEDs."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Test when the agent makes new connections wait, in virtual time and without a kernel."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test the bookkeeping of connection lists on the sending and the receiving node, and the tickle packet."""
 
-from __future__ import annotations
-
 import io
 import socket
 import struct

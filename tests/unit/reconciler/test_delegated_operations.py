@@ -1,7 +1,5 @@
 """Tests that an administrator's command or a fence agent never crashes the agent that runs the node's groups."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from types import SimpleNamespace

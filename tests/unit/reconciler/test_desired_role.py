@@ -1,7 +1,5 @@
 """Tests for deriving a node's desired state from a group's assignment."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.reconciler.groups.desired_role import DesiredRole, DesiredState, compute_desired_state

@@ -1,7 +1,5 @@
 """Tests for the settings that a replicated directory worker receives, and for changing them while it runs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests that the applications that use a replicated directory stop before it and restart with it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests that the disk cache keeps monitors for fencing, and that they do not run from it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import MagicMock
 

@@ -1,7 +1,5 @@
 """Test that each event of a node is committed once, with its time, however long there is no leader."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

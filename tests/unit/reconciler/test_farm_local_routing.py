@@ -1,7 +1,5 @@
 """Tests that a farm's address is not local on a node while the farm's application has failed there."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, cast
 

@@ -1,7 +1,5 @@
 """Tests for how a farm instance reports to its guard whether it is ready for clients."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import cast
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Test that the files which a new Standby had before its first copy are kept without a warning, and no others."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test which groups the agent lets the guard freeze."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the group reconciler, through its effects on the guard, the kernel and the reports to the store."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from functools import partial

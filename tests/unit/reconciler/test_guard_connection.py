@@ -1,7 +1,5 @@
 """Tests for the agent's persistent connection to the guard, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """Test when the agent kills the guard."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import anyio

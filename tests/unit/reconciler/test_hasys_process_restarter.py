@@ -1,7 +1,5 @@
 """Tests for an operator's restart of one of hasys's own processes (C11), in virtual time."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

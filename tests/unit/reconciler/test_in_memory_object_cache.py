@@ -1,7 +1,5 @@
 """Tests for which changes in the store trigger the reconciliation of a group."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema import kinds

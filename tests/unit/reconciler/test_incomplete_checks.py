@@ -1,7 +1,5 @@
 """Test the events and the pauses of checks that cannot finish."""
 
-from __future__ import annotations
-
 from hasys.reconciler.monitoring.incomplete_checks import IncompleteChecks
 
 

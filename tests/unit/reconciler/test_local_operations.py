@@ -1,7 +1,5 @@
 """Test what a node does for the groups that it holds while there is no leader."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace

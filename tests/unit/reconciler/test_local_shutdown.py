@@ -1,7 +1,5 @@
 """Test how an agent stops its running and frozen groups when the node shuts down without a majority."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace

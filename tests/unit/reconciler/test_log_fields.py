@@ -1,7 +1,5 @@
 """Tests that log records from a group's reconciliation, including its child tasks, carry the group and epoch."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator

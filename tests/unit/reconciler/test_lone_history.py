@@ -1,7 +1,5 @@
 """Test the events that one of two nodes records while there is no leader."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests that two hundred addresses come up as fast as one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

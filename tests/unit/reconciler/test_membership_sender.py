@@ -1,7 +1,5 @@
 """Tests that the agent passes the current cluster members to the guard and to its own API client."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 

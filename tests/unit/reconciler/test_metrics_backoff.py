@@ -1,7 +1,5 @@
 """Tests that an agent in a large cluster backs off instead of adding load to a busy leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.errors import TimedOut

@@ -1,7 +1,5 @@
 """Tests for which monitors run on this node, and which results reach the store, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

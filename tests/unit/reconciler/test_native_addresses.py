@@ -1,7 +1,5 @@
 """Tests that a server keeps an address that it had before a virtual IP with that address was created."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

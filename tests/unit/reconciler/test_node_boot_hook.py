@@ -1,7 +1,5 @@
 """Tests for the common start command, which a node runs before it takes any role (A22, B12)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

@@ -1,7 +1,5 @@
 """Test when the agent runs the package job: around the start of a unit, and on a Standby."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

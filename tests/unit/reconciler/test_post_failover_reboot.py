@@ -1,7 +1,5 @@
 """Tests that the agent executes the leader's reboot request once, and only in the boot that it names (A18)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

@@ -1,7 +1,5 @@
 """Test when the last primary of a promotable resource can expect the group to return to it."""
 
-from __future__ import annotations
-
 import pytest
 from google.protobuf import text_format
 

@@ -1,7 +1,5 @@
 """Tests for the agent under a quorum override: what it runs, its disk cache, and the handback to the leader."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test when an agent begins a requested rebuild, and when it refuses one."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

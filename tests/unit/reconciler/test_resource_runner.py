@@ -1,7 +1,5 @@
 """Tests for the lifecycle of one resource in a resource runner, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Test the restart of a group's programs on its node."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

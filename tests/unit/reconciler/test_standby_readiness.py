@@ -1,7 +1,5 @@
 """Tests that the agent checks in advance whether its node could run the groups that run elsewhere (A30)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 import anyio

@@ -1,7 +1,5 @@
 """Test that a long node step is waited for while it makes progress, and only then."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

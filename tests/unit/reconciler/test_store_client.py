@@ -1,7 +1,5 @@
 """Tests for the agent's store client when its node has been removed from the cluster."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing

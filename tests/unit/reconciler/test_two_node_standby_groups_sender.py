@@ -3,8 +3,6 @@
 The last tests cover the split-brain record that is saved when a quorum override loses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test what the agent reports of a shared disk that a virtual machine mounts without a reservation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

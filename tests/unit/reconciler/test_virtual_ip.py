@@ -3,8 +3,6 @@
 tests/integration/resources/kernel/test_virtual_ip_kernel.py uses a real kernel.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import anyio

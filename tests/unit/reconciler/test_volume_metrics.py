@@ -1,7 +1,5 @@
 """Test the DRBD state that a node reports with its live metrics."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Tests for the keyed work queue, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Tests that the backoff of the work queue stays bounded."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.reconciler.work_queue import MAX_BACKOFF_SECONDS, WorkQueue

@@ -1,7 +1,5 @@
 """The agent of a survivor that has yielded to one with lower epochs, generations and resource versions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Test user lookups while the user database responds, while it hangs, and after it has lost a user."""
 
-from __future__ import annotations
-
 import os
 import pwd
 

@@ -1,7 +1,5 @@
 """Test the table of the machine's addresses: which waiters a change wakes, and how writes reach the kernel."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable, Iterator, Sequence

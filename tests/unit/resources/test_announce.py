@@ -1,7 +1,5 @@
 """Test the frames that announce an address, and their schedule."""
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test that a configuration file has the same content wherever its group runs, and that no edit is lost (D8)."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

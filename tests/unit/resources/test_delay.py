@@ -1,7 +1,5 @@
 """Test the Delay resource in virtual time (B6)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

@@ -1,7 +1,5 @@
 """Test when a SharedDisk is reserved and what it reports, on a fake ``/sys`` and a fake LUN, in virtual time."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

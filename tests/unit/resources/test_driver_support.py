@@ -1,7 +1,5 @@
 """Test the small modules that drivers share: setting defaults, output files, runtime records and cgroup discovery."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 from pathlib import Path

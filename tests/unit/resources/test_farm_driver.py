@@ -3,8 +3,6 @@
 tests/e2e/farms/test_farm_cluster.py tests them on real kernels.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import anyio

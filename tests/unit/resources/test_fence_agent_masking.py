@@ -1,7 +1,5 @@
 """Tests that no part of a secret survives in the reported output of a fence agent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

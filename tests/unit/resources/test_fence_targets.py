@@ -1,7 +1,5 @@
 """Test that a fence undoes every kind of resource completely, or that the manual says what remains."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that the in-sync replicas of a volume are recorded before anything is written that only one of them has."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Test the load balancer driver with an in-memory IPVS, in virtual time (E3)."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Test that nslcd is told about the start of a directory server, against a child process with its name."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

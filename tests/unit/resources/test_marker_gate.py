@@ -1,7 +1,5 @@
 """Test that an installation without backups starts no service on partly restored files."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from unittest.mock import Mock
 

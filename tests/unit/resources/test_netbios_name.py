@@ -1,7 +1,5 @@
 """Test the validation of a NetbiosName, and its responses to name service packets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

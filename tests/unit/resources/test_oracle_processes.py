@@ -1,7 +1,5 @@
 """Tests for the recognition of Oracle's processes, which must leave other instances on the node alone."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.resources.ocf.processes import find_command_line_pattern

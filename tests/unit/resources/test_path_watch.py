@@ -1,7 +1,5 @@
 """Test how the paths to a LUN are found and watched, on a fake ``/sys`` and in virtual time."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Test which session gives up its connection when commits hang on a full primary."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import anyio

@@ -1,7 +1,5 @@
 """Test how soon a hung disk below a primary is noticed, in virtual time."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import anyio

@@ -1,7 +1,5 @@
 """Test the search for the libraries that PostgreSQL's settings name."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Test the environment that a program gets in addition to its own settings."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

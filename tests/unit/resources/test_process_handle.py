@@ -1,7 +1,5 @@
 """Test the handle of a child process when several tasks ask for its exit."""
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -1,7 +1,5 @@
 """Test the Pacemaker commands with the calls that Debian's promotable agents make."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

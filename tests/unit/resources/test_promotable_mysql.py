@@ -1,7 +1,5 @@
 """Test what the replication status of MariaDB or MySQL says about the relay log and about acknowledgments."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.resources.ocf_promotable.mysql import PrimaryStatus, ReplicaStatus, count_missing, parse_primary_status

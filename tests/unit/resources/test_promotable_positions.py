@@ -1,7 +1,5 @@
 """Test that a Standby stays eligible in a planned move only if it receives the last writes of the demoted primary."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 from types import SimpleNamespace

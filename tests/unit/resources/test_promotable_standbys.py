@@ -1,7 +1,5 @@
 """Test when the agent of MariaDB's primary drops a Standby that acknowledges no commit, in virtual time."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import anyio

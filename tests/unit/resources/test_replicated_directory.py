@@ -1,7 +1,5 @@
 """Test that a replicated directory is running only once the application accesses it through the worker."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 The web UI uses the schema to tell users, before they save, which changes cause a restart.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, cast
 

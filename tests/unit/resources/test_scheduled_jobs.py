@@ -1,7 +1,5 @@
 """Test how scheduled jobs are found, gated, copied and given back, on directories that stand for two servers."""
 
-from __future__ import annotations
-
 import os
 import re
 import tracemalloc

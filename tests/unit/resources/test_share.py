@@ -3,8 +3,6 @@
 tests/e2e/vm/test_share.py uses a real server.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

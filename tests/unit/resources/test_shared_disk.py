@@ -1,7 +1,5 @@
 """Test how the shared disk driver waits for its permit and handles a mount that fails, in virtual time."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 from typing import cast

@@ -1,7 +1,5 @@
 """Test the netlink requests that make the kernel prefer the machine's own addresses to virtual ones as the source."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.linux.netlink import (

@@ -1,7 +1,5 @@
 """Test when a program is restarted in place."""
 
-from __future__ import annotations
-
 from hasys.resources.application.service_restart_supervisor import STABLE_RUN_SECONDS, RestartPolicy
 
 

@@ -1,7 +1,5 @@
 """Test the SystemdUnit driver against a scripted systemd, in virtual time."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import AsyncIterator, Callable, Iterator

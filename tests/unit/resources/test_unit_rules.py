@@ -1,7 +1,5 @@
 """Test how hasys interprets a unit's properties: its cgroup, whether it may run in a group, and what is reported."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

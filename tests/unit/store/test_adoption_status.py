@@ -1,7 +1,5 @@
 """Test the status of a group from the return of its lost Active until the leader has adopted the takeover."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

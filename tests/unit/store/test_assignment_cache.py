@@ -1,7 +1,5 @@
 """Test the assignments and lease overruns that the grantor derives from the stored objects."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 

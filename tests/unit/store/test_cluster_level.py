@@ -3,8 +3,6 @@
 Nothing is written to the log until every member understands it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Test what n1 does when it meets a generation that n2 has started without it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Test that the controllers turn placement decisions into conditional writes, and only on the leader."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test the status of a PostgreSQL database."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.store.leader.database_status import database_view

@@ -1,7 +1,5 @@
 """Test that two guards with the same node name are told apart from one guard that was restarted."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.lease.wire import KeepAlive

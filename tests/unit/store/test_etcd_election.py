@@ -1,7 +1,5 @@
 """Test when a member claims the leader key: the rules in ``hasys.store.etcd.election`` that keep outages short."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

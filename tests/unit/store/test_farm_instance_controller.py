@@ -1,7 +1,5 @@
 """Test that a farm has one instance group on each of its nodes, and that the instances follow the farm."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.kinds import Ref, copy_object, unwrap

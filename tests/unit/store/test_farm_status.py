@@ -1,7 +1,5 @@
 """Test the status of a farm."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.farm_bucket_sets import ALL_BUCKETS

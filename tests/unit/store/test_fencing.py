@@ -1,7 +1,5 @@
 """Test how an external fence operation is stored, read back and reported."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.client.caller_certificate_identity import NODE, Caller

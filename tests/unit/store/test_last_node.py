@@ -1,7 +1,5 @@
 """Test when the leader begins and ends the last-node mode, and what it writes on the way."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, cast

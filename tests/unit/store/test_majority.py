@@ -1,7 +1,5 @@
 """Test whether a quorum would survive the loss of one member, given the connectivity between the others."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.store.interfaces import EngineStatus

@@ -1,7 +1,5 @@
 """Test which sets of final states from ``hasys store hold`` are sufficient for a restore."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that in a large cluster a node's watch delivers all the objects that concern the node, and no others."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Test the state and the logs with which a two-node cluster continues after it has replaced a lost node."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

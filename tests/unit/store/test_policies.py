@@ -1,7 +1,5 @@
 """Test how the stored failover policies of a group are presented to placement."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.kinds import Ref

@@ -1,7 +1,5 @@
 """Test how the guards' path reports select the best leader and identify the faulty port or network."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Test that every record that a decision writes is read back unchanged."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import fields, replace

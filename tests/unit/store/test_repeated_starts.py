@@ -1,7 +1,5 @@
 """Test which ``GroupRunning`` of a leader is hidden from people because a node has recorded the start."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the status that users see for the replicas of a replicated directory."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

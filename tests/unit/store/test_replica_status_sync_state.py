@@ -1,7 +1,5 @@
 """Test that the status never shows an unusable replica as in sync, and that it explains a stalled resync."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.store.leader import directory_replica_status

@@ -1,7 +1,5 @@
 """Test every kind of replicated data against every operation that must know which nodes have it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test the status of a resource that is restricted to other nodes than the group's Active."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

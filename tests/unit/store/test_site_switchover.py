@@ -1,7 +1,5 @@
 """Test that a site switchover ends the cluster generation permanently, and only when no node holds a group."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group

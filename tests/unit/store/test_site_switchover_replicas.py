@@ -1,7 +1,5 @@
 """Test that a site switchover starts a group only on a complete replica, and a recovery on the site's best one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test which changes make a store take an early snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.store.snapshot_scheduler import EVENT_DELAY_SECONDS, MIN_DELAY_SECONDS, SnapshotScheduler

@@ -1,7 +1,5 @@
 """Test how the leader stores that the Standbys of a promotable resource are no longer current."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.promotion import record_of
 from hasys.placement.decision import Change, StandbyDrop

@@ -1,7 +1,5 @@
 """Test the state machine: transactions, versions, two-phase deletion, limits and determinism."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.kinds import Ref, copy_object

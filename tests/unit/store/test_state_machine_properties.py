@@ -3,8 +3,6 @@
 The invariants always hold, and a member restored from a snapshot at any point continues exactly like the others.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Test the status of resources whose node is unreachable, and the advice for network faults."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.placement_records import NodeState

@@ -1,7 +1,5 @@
 """Test that the cached status of a group equals a freshly built one."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the state with which n1 continues as the only voter, and which members then give up their logs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

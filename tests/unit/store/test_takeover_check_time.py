@@ -1,7 +1,5 @@
 """Test that the result of a site takeover check survives a restart of the store, but not a reboot."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test that the limit on TLS read buffers takes effect, because it depends on an undocumented attribute of asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from asyncio.sslproto import SSLProtocol

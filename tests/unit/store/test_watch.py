@@ -1,7 +1,5 @@
 """Test watches: no missed or repeated changes, bounded memory, and a clear error when resuming is impossible."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

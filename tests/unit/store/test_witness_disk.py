@@ -1,7 +1,5 @@
 """Test the reports of a witness whose disk runs low."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Test that threads which hang do not keep other calls from getting one."""
 
-from __future__ import annotations
-
 import threading
 
 import anyio

@@ -1,7 +1,5 @@
 """Tests for tasks that must run until they are cancelled, and for detecting which task was cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Check that the validity period read from a certificate matches the one that ``cryptography`` wrote."""
 
-from __future__ import annotations
-
 import datetime
 from pathlib import Path
 

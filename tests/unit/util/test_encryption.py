@@ -1,7 +1,5 @@
 """Test the format and the errors of hasys.util.encryption. Stored data depends on the format."""
 
-from __future__ import annotations
-
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 

@@ -1,7 +1,5 @@
 """Test that a missing feature is told from a broken one."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests for atomic file replacement and for reading settings files."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tests that a message is translated by its code, whatever its English wording is."""
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import encode_codes, join_texts, msg, program_output, restore_codes
 from hasys.util.i18n import Catalog, korean_catalog
 

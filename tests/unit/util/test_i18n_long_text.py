@@ -1,7 +1,5 @@
 """Text without a code is translated however many lines or list items it has."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.util.i18n_english_text_matching import TemplateMatcher

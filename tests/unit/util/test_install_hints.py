@@ -1,7 +1,5 @@
 """Test that a hint names the package manager and the packages of the machine that lacks them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock
 

@@ -1,7 +1,5 @@
 """Test what a caller sees when a library cannot be imported, as during the replacement of its files."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that the code which manages data does not take an I/O error for a missing file."""
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Callable

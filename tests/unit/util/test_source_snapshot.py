@@ -1,7 +1,5 @@
 """Test that a late import gets the version that the process started with, whatever an upgrade does to the files."""
 
-from __future__ import annotations
-
 import compileall
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Tests for the shared waits."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.errors import Refused, TimedOut

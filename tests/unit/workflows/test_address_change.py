@@ -1,7 +1,5 @@
 """Test what a change of a virtual IP takes for a use of the old address."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

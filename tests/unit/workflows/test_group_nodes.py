@@ -1,7 +1,5 @@
 """Tests for the edits that give a new node the place of an old one in a group."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test which node gets the service back after a failed installation."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.kinds import Ref

@@ -1,7 +1,5 @@
 """Tests for the warnings that are printed when a manifest is applied."""
 
-from __future__ import annotations
-
 from hasys.workflows.manifests.warnings import find_warnings
 from tests.support.api.objects import group
 from tests.support.messages import starts_with_message

@@ -1,7 +1,5 @@
 """Tests that a member is drained completely before it is removed."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Test when a group may write to the stanza that ``backup setup`` or a manifest names."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the choice of the node on which a database is restored, and the steps that replace the database."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test which nodes a change of settings reaches while servers are down."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.node_steps import postgresql_steps

@@ -1,7 +1,5 @@
 """Tests for the check that every node has the programs of a manifest."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

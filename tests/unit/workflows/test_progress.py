@@ -1,7 +1,5 @@
 """Test in virtual time what a command prints while a step is silent."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 

@@ -1,7 +1,5 @@
 """Test how commands wait for the comparison of directory replicas and of volumes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """Test that a deletion leaves the shared disks of a stopped group usable."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test in virtual time how long a command waits for a start or stop that makes progress."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Test the order of a rolling run and its reaction to failures, against the simulated cluster."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests for ``--wait``: which conditions are still unmet, and when further waiting is pointless."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -6,8 +6,6 @@ nothing heavy.
 Objects are protobuf messages. Treat a shared object as immutable, and copy it before changing it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from importlib import import_module
 from typing import Any, TypeAlias, cast

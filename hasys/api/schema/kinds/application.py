@@ -1,7 +1,5 @@
 """The Application kind: a program that runs in the foreground or is controlled by scripts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole, format_argv

@@ -1,7 +1,5 @@
 """The types in which a kind of object is described. See "Adding a kind of resource" in docs/development/README.md."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """The Command kind: a command that runs at each start, with an undo command for each stop."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from hasys.api.schema.kinds.base import Column, ResourceKind, RestartRole, format_argv

@@ -1,7 +1,5 @@
 """The ConfigFile kind: a file whose content is kept in the store."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The Database kind: a database server that commands start, stop and check."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """The Delay kind: a pause between two steps of a start."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds.base import Column, ResourceKind, RestartRole
 from hasys.api.schema.protobuf_time_conversion import format_duration, seconds
 from hasys.v1 import objects_pb2 as pb

@@ -1,7 +1,5 @@
 """The DnsName kind: a name in the DNS that resolves to the node or the addresses of its group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

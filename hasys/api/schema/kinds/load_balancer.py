@@ -1,7 +1,5 @@
 """The LoadBalancer kind: rules that distribute the clients of a virtual IP among other servers."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING

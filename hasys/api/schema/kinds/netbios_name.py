@@ -1,7 +1,5 @@
 """The NetbiosName kind: a NetBIOS name that resolves to a virtual IP of its group."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The OcfResource kind: a service that an OCF resource agent starts, monitors and stops."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, NamedTuple

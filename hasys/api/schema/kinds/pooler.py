@@ -1,7 +1,5 @@
 """The Pooler kind: a PgBouncer in front of a PostgreSQL of another group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

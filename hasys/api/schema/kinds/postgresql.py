@@ -1,7 +1,5 @@
 """The PostgreSQL kind: a database with a streaming replica on each node of its group."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The ReplicatedDirectory kind: a directory that hasys replicates to each node of its group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The ReplicatedVolume kind: a file system on a volume that DRBD replicates."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model import cluster_level

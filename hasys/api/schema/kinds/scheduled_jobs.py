@@ -1,7 +1,5 @@
 """The ScheduledJobs kind: the cron jobs and timers that run only on the Active node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The Share kind: a directory that is exported over NFS or SMB."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds.base import Column, ResourceKind, RestartRole
 from hasys.v1 import objects_pb2 as pb
 

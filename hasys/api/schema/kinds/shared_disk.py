@@ -1,7 +1,5 @@
 """The SharedDisk kind: a file system on storage that several nodes can reach."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model import cluster_level

@@ -1,7 +1,5 @@
 """The SystemdUnit kind: a service that systemd runs."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model import cluster_level

@@ -1,7 +1,5 @@
 """The VirtualIP kind: an address that follows its group."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 ``secrets`` and ``base`` are names of secret sets. Each step is a process, because a dead share can block it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step

@@ -1,7 +1,5 @@
 """The steps on the backups of a group. ``secrets`` is the name under which the node keeps a repository's passphrase."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

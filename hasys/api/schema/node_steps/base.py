@@ -5,8 +5,6 @@ A step is a function without a body, decorated with :func:`step`. Calling it onl
 it to the function that it has paired with the step through :meth:`NodeStep.handled_by`.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

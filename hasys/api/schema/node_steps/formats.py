@@ -1,7 +1,5 @@
 """The formats of the arguments and the reply of a step. Other versions read them, so a step never changes them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The steps with which ``hasys protect``, ``hasys unprotect`` and ``hasys apply`` change an existing group."""
 
-from __future__ import annotations
-
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
 from hasys.model.group_change import FileStamp, PathCheck, Release
 from hasys.model.service_protection import Findings

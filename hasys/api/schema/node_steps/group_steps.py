@@ -1,7 +1,5 @@
 """The steps on whole groups, which the agent carries out itself. The history shows most as a user's commands."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.api.schema.node_steps.base import InAgent, step

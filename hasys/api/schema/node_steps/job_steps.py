@@ -1,7 +1,5 @@
 """The steps that control a job (:mod:`hasys.node.jobs`). Each can be repeated, and a witness runs them too."""
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 See :mod:`hasys.features.backups.steps.kit`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

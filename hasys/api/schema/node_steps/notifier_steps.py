@@ -1,7 +1,5 @@
 """The steps of ``hasys manager alerts``, which sets up a fallback notifier on a node."""
 
-from __future__ import annotations
-
 from hasys.api.schema.node_steps.base import step
 from hasys.model.backup_setup import Envelope
 

@@ -4,8 +4,6 @@
 know it runs it as a program.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import astuple, replace

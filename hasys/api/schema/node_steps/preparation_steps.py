@@ -3,8 +3,6 @@
 ``name`` is the name of an offer.
 """
 
-from __future__ import annotations
-
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
 from hasys.model.preparation import Needs, Progress, StandbyPlan
 

@@ -4,8 +4,6 @@ A node answers in ``RunResult.reply`` if the client asks for that and the cluste
 is part of the command's output, of which only the end is stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field

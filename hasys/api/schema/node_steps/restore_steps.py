@@ -1,7 +1,5 @@
 """The steps of ``hasys data restore``, which the agent carries out. A step that returns ``Progress`` is repeated."""
 
-from __future__ import annotations
-
 from hasys.api.schema.node_steps import backup_steps
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, InAgent, step
 from hasys.model.coded_messages import msg

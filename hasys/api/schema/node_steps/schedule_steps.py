@@ -1,7 +1,5 @@
 """The steps that give scheduled jobs to a group. They carry only names, because a job's text may have passwords."""
 
-from __future__ import annotations
-
 from hasys.api.schema.node_steps.base import step
 
 _TIMEOUT_SECONDS = 300

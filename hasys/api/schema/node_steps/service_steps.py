@@ -1,7 +1,5 @@
 """The steps of ``hasys protect`` and ``hasys unprotect``, also for the web manager, and of ``hasys adopt``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """The steps that read and change node.yaml (:mod:`hasys.node.settings`). As job steps, they also reach a witness."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

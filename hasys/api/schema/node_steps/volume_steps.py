@@ -1,7 +1,5 @@
 """The steps of ``hasys volume``. A parameter called ``text`` is the plan of the volume as JSON."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step

@@ -1,7 +1,5 @@
 """Show and change the failure detection and the other settings of the Cluster object by key."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from copy import deepcopy
 from dataclasses import dataclass, replace

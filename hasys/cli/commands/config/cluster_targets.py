@@ -1,7 +1,5 @@
 """``hasys config`` for the cluster and for its members. A key of node.yaml that is set on the cluster goes to all."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Mapping

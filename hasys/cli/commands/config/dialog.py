@@ -1,7 +1,5 @@
 """What ``hasys config set`` and ``unset`` print and ask, whatever their target is."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field

@@ -4,8 +4,6 @@ A group's key is ``address``, an answer to its module, or one of its fields, in 
 adds therefore never hides an answer. The prefix ``spec.`` always selects a field.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable, Mapping

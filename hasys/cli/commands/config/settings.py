@@ -1,7 +1,5 @@
 """The commands ``hasys config show``, ``set`` and ``unset``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 

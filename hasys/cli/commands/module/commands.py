@@ -1,7 +1,5 @@
 """The ``hasys module`` commands: install and upgrade modules, and write, test and distribute them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Mapping, Sequence

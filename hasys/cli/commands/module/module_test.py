@@ -1,7 +1,5 @@
 """Run a module's test on a lab cluster, for ``hasys module check``."""
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Determine a module's parameter values from options, saved values, detection on this host, or prompts."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -137,7 +135,7 @@ def detect_value(parameter: Parameter, values: Mapping[str, str]) -> str:
         lines = result.stdout_bytes.decode().split("\n")  # A manifest cannot name a path in another encoding.
         value = next((line.strip() for line in lines if line.strip()), "")
         parameter.parse(value)
-    except (Refused, UnicodeDecodeError):
+    except Refused, UnicodeDecodeError:
         return ""
     return value
 

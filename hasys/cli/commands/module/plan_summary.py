@@ -1,7 +1,5 @@
 """Print what the installation or upgrade of a module will do."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import ref_of, unwrap
 from hasys.api.schema.manifest import Manifests
 from hasys.cli.output.printing import print_message

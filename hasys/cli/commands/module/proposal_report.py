@@ -1,7 +1,5 @@
 """The proposal of a command such as ``hasys protect`` as JSON, from which the web manager builds its preview."""
 
-from __future__ import annotations
-
 import hashlib
 import sys
 from collections.abc import Iterable, Iterator, Mapping

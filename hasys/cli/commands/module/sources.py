@@ -1,7 +1,5 @@
 """Load a module from the built-in library, a directory, or a signed archive."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Mapping

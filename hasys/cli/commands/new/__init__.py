@@ -1,7 +1,5 @@
 """The ``hasys new`` commands, which prepare a highly available database or directory and write its manifest."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path

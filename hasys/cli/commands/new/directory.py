@@ -1,7 +1,5 @@
 """Set up a directory that is replicated to every server, and write the manifest of the group that uses it."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Sequence

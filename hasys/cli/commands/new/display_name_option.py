@@ -1,7 +1,5 @@
 """The ``--display-name`` option of the commands that create a group."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.api.schema.manifest import load

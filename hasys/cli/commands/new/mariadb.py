@@ -1,7 +1,5 @@
 """Set up a MariaDB on a replicated volume, and write the manifest that adds it to the volume's group."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Set up a PostgreSQL that is replicated to every server: prompt for its settings and write its manifest."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from pathlib import Path

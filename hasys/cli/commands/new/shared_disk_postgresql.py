@@ -1,7 +1,5 @@
 """Set up a PostgreSQL on an empty shared disk, and write the manifest of its group."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.cli.cluster_connection import run_with_client

@@ -1,7 +1,5 @@
 """The ``hasys postgresql`` commands, which operate replicated PostgreSQL databases. Each has its own module."""
 
-from __future__ import annotations
-
 import importlib
 
 import click

@@ -1,7 +1,5 @@
 """The ``hasys postgresql backup`` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The ``hasys postgresql config`` commands."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

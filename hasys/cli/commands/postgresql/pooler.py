@@ -1,7 +1,5 @@
 """The ``hasys postgresql pooler`` command."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

@@ -1,7 +1,5 @@
 """The ``hasys postgresql reload`` command."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_even_alone

@@ -1,7 +1,5 @@
 """The ``hasys postgresql replication`` command."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option

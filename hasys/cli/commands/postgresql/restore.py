@@ -1,7 +1,5 @@
 """The ``hasys postgresql restore`` command."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import replace
@@ -215,7 +213,7 @@ def _install(job: Restore, prepared: RecoveryResult) -> RecoveryResult:
     echo(msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=job.group), err=True)
     try:
         return run_with_client(lambda cluster: job.install(cluster, prepared))
-    except (KeyboardInterrupt, Unavailable, Unknown):  # The group may be stopped.
+    except KeyboardInterrupt, Unavailable, Unknown:  # The group may be stopped.
         _print_how_to_continue(job)
         raise
 

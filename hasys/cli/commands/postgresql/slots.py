@@ -1,7 +1,5 @@
 """The ``hasys postgresql slots`` command."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.api.client import Client

@@ -1,7 +1,5 @@
 """The ``hasys postgresql status`` command."""
 
-from __future__ import annotations
-
 import click
 
 from hasys.api.schema.json_output import database_json

@@ -1,7 +1,5 @@
 """The ``hasys postgresql upgrade`` command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 

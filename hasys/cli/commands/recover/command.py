@@ -1,7 +1,5 @@
 """The ``hasys recover`` command, which finds out why a service is down and brings it back."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 import termios

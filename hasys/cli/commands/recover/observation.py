@@ -1,7 +1,5 @@
 """Collect the situation that ``hasys recover`` diagnoses. The functions block, and change nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

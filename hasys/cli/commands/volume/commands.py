@@ -1,7 +1,5 @@
 """The ``hasys data volume`` commands, from creating a replicated volume on empty disks to resolving a split brain."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

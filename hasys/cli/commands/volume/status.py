@@ -1,7 +1,5 @@
 """The implementation of ``hasys data status``, which shows the replicas as each node reports them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Find and open the block device of a mounted file system."""
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack, suppress
 from stat import S_ISBLK

@@ -3,8 +3,6 @@
 The reads go through the cache in which ext4 changes its inodes, so they also see changes that are not written yet.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator

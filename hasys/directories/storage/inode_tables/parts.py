@@ -1,7 +1,5 @@
 """What the readers of inode tables have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import IntEnum
 from typing import TypeAlias

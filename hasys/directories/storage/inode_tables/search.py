@@ -1,7 +1,5 @@
 """Search the inode tables of a file system, if it has tables that can be read."""
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Callable, Iterator, Sequence

@@ -3,8 +3,6 @@
 Bulkstat costs nearly as much CPU time as stat. If the block device can be read, it only confirms the candidates.
 """
 
-from __future__ import annotations
-
 import ctypes
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence

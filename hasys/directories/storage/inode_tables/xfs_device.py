@@ -4,8 +4,6 @@ XFS has a cache of its own, so an inode on the device can be outdated. Recovery 
 being named between the tail and the head of the log, and so does this module.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 from collections.abc import Iterator, Sequence

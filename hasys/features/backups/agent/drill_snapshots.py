@@ -1,7 +1,5 @@
 """Restore the backups of the replicated directories in a drill, in place of their clones."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The node service that backs up groups. The agent loads it like a kind, when a group or a step needs it."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from hasys.api.schema.node_steps import backup_steps

@@ -1,7 +1,5 @@
 """The ``hasys data backup`` command."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The tables and the JSON of ``hasys data backups``."""
 
-from __future__ import annotations
-
 import stat
 import time
 from collections.abc import Iterator, Sequence

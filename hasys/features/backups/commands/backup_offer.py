@@ -1,7 +1,5 @@
 """Offer backups for a new group. The group is complete without them, so nothing here makes ``hasys protect`` fail."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

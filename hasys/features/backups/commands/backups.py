@@ -1,7 +1,5 @@
 """The ``hasys data backups`` command."""
 
-from __future__ import annotations
-
 import posixpath
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """``hasys data restore --repository``: bring groups back on a cluster that does not have them."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 from pathlib import Path
@@ -61,7 +59,7 @@ def _execute(plan: Plan, dialog: TerminalDialog, command_line: str) -> None:
         run_with_client(
             lambda cluster: heartbeat.during(BareRestore(cluster, plan, heartbeat, dialog.warn).run(command_line))
         )
-    except (HasysError, OSError, KeyboardInterrupt):
+    except HasysError, OSError, KeyboardInterrupt:
         warn(msg("cli_bare_restore.unfinished", "the restore is unfinished; the same command continues it"))
         raise
     names = ", ".join(source.name for source in plan.sources)

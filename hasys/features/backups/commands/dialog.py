@@ -1,7 +1,5 @@
 """The questions and messages of a setup of backups."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from dataclasses import dataclass

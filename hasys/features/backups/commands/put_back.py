@@ -1,7 +1,5 @@
 """``hasys data restore --quarantine``: put quarantined data back into service."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import click

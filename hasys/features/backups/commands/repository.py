@@ -1,7 +1,5 @@
 """The options that name a repository and its secrets."""
 
-from __future__ import annotations
-
 import posixpath
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

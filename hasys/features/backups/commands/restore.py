@@ -1,7 +1,5 @@
 """The ``hasys data restore`` command."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 from collections.abc import Iterator
@@ -409,7 +407,7 @@ def _confirm(options: _Options) -> bool:
 def _advising_on_interruption(group: str) -> Iterator[None]:
     try:
         yield
-    except (KeyboardInterrupt, TimedOut, Unavailable, Unknown):
+    except KeyboardInterrupt, TimedOut, Unavailable, Unknown:
         warn(
             msg(
                 "cli_data_restore.interrupted",

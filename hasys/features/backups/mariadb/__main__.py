@@ -4,8 +4,6 @@ It exchanges the lines of :mod:`hasys.features.backups.mariadb.messages`. Exit s
 and on disk.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

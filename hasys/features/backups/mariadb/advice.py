@@ -1,7 +1,5 @@
 """Tell an administrator which settings a MariaDB lacks for a restore to any second. Nothing is changed."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 

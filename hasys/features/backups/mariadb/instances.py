@@ -1,7 +1,5 @@
 """Find the MariaDB databases in a group's directories, and read the settings that decide about a replay."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ File names and GTIDs repeat after a restore, so neither identifies a history. A 
 snapshot's history mark, and if its log begins with the very bytes that have been read so far.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager

@@ -4,8 +4,6 @@
 not tell a log that a crash has cut short from a damaged one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The lines of JSON between the replay's process and its parent, which reads the repository for it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """Wait for the programs of a replay for as long as they make progress. See decision 0091."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The work inside the sandbox, in which the restored trees have the paths of the real directories."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Recover a restored MariaDB, apply transactions to it, and shut it down. This runs in a sandbox, as its owner."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

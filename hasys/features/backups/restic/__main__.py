@@ -1,7 +1,5 @@
 """The helper process, which carries out one request of :mod:`hasys.features.backups.restic.jobs` at low priority."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Turn a location and a directory of secrets into restic's options and environment."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Repair restic's cache. restic does not sync it, and version 0.14 keeps using what a power loss has left of a file."""
 
-from __future__ import annotations
-
 import hashlib
 from contextlib import suppress
 from pathlib import Path

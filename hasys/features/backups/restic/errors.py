@@ -1,7 +1,5 @@
 """The errors of a repository. Before version 0.17, restic tells them apart only by the text of its output."""
 
-from __future__ import annotations
-
 import re
 
 from hasys.model.coded_messages import concat, msg, program_output

@@ -3,8 +3,6 @@
 During an upgrade, the caller can be older than the helper, so these classes are only extended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """How a :class:`Snapshot` is stored in the tags of a restic snapshot. Every later version must read this format."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any

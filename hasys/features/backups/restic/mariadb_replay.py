@@ -3,8 +3,6 @@
 The work is done by :mod:`hasys.features.backups.mariadb`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Build the private mount namespace in which restic sees a clone under the path of its directory."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A restic repository. Each call runs in a process of its own, so a repository that hangs cannot block the caller."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

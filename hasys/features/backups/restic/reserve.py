@@ -3,8 +3,6 @@
 Only directories and SFTP servers have one. Other programs access it, because a share may hang.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import tempfile

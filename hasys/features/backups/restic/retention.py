@@ -1,7 +1,5 @@
 """Decide which snapshots have expired. restic's own rules trust the clock, and know nothing of mass changes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from hasys.model.snapshots import UNDO, Snapshot

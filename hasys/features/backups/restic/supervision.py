@@ -1,7 +1,5 @@
 """Run restic in a child of the helper process, and end it if it hangs, keeps failing or fills a disk of this node."""
 
-from __future__ import annotations
-
 import os
 import re
 import select

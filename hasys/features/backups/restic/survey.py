@@ -4,8 +4,6 @@ restic's own figures do not suffice. They count every file as changed on another
 busy database from an encrypted one, and exist only after an upload that a mass change may cause to fail.
 """
 
-from __future__ import annotations
-
 import heapq
 import os
 import stat

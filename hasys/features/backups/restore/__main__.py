@@ -1,7 +1,5 @@
 """The helper process of a restore. It reads a ``Call`` or a ``WholeCopyRequest``, and writes a ``Reply``."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

@@ -1,7 +1,5 @@
 """Find out which entries of this node's quarantine hold a whole state of a group's data. The functions block."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from hasys.config.state.quarantine import Quarantine, QuarantineEntry

@@ -1,7 +1,5 @@
 """The directory that receives a copy of backed-up files beside production."""
 
-from __future__ import annotations
-
 import os
 import stat
 from contextlib import suppress
@@ -51,7 +49,7 @@ class Target:
             self._remove_partial()
             self.partial.mkdir(mode=0o700)
             self.check_space(size)
-        except (Refused, OSError):
+        except Refused, OSError:
             self.close()
             raise
 

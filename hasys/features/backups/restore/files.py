@@ -1,7 +1,5 @@
 """Put single files back into a directory that is in use. Nothing is deleted, and each file changes atomically."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

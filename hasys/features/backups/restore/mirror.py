@@ -1,7 +1,5 @@
 """Make one tree equal to another. The work can be interrupted anywhere and repeated."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
@@ -37,7 +35,7 @@ def walk(directory: int, exclusion: Exclusion = None, *, is_root: bool = True) -
             try:
                 with opened(directory, name) as child:
                     yield from walk(child, inner, is_root=False)
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 continue
 
 

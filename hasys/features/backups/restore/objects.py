@@ -3,8 +3,6 @@
 Every name is resolved relative to an open directory, and no symbolic link is followed. All functions raise ``OSError``.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

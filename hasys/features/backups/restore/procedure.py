@@ -3,8 +3,6 @@
 At every moment, the files of a replica are all old, all restored, or covered by an unfinished marker.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Protocol

@@ -1,7 +1,5 @@
 """What the agent and the helper process of a restore exchange, and the records that they keep for a group."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -78,7 +76,7 @@ def read_record(directory: str, name: str, kind: type[_Record]) -> _Record | Non
 def _read(file: Path, parse: Callable[[bytes], _Record]) -> _Record | None:
     try:
         return records.read(file, parse, records.IfRemoved.ACCEPT)
-    except (OSError, records.Damaged):
+    except OSError, records.Damaged:
         return None
 
 

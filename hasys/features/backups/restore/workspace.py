@@ -4,8 +4,6 @@ A copy lies in the ``.hasys`` of its directory, which is neither replicated nor 
 no room, it lies in the node's data directory.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Schedule and coordinate drills on this node."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import anyio

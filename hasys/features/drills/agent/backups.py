@@ -1,7 +1,5 @@
 """Restore the backups of the databases in a drill, and record the outcome as steps of its report."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack

@@ -5,8 +5,6 @@ node, they are killed immediately and the start does not wait for them. The dire
 are cloned, so that the next agent can clean up if this one is killed.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -3,8 +3,6 @@
 Their reports go to ``status.sandbox``. An old backup that does not start says nothing about the next failover.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

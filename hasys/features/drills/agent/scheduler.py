@@ -4,8 +4,6 @@ Of the nodes that could take over a group, the preferred one runs a scheduled dr
 data, so they need no coordination.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence

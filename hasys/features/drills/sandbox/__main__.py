@@ -15,8 +15,6 @@
 Every command takes ``--cgroup``, the cgroup to run in, and ``--folder``, an empty directory for its mounts.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -3,8 +3,6 @@
 The field names and each class's ``WIRE_NAME``, or else its own name, are part of that format.
 """
 
-from __future__ import annotations
-
 import sys
 from enum import StrEnum
 from typing import TypeAlias

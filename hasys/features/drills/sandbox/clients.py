@@ -1,7 +1,5 @@
 """Run an administrator's program in the sandbox that a drill has kept on this node."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -8,8 +8,6 @@ without copying their data.
 This serves PostgreSQL replicas and older directory workers. Others use :mod:`hasys.directories.clone`.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os
@@ -101,7 +99,7 @@ class DirectoryClone:
     def _matches_source(self, name: str) -> bool:
         try:
             return self._has_version(name, os.lstat(f"{self.path}/{name}".rstrip("/")))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
 
     def _clone_directory(self, prefix: str, info: os.stat_result) -> int:

@@ -1,7 +1,5 @@
 """Run the steps of a drill inside the sandbox: start the resources in order, and then run the monitors."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial

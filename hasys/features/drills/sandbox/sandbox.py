@@ -6,8 +6,6 @@ clones. The drill then enters a user namespace, whose root cannot change these m
 machine's clock.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

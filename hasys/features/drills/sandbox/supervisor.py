@@ -1,7 +1,5 @@
 """Run a function in a sandbox, and end it when its parent leaves or the machine runs short of memory or disk space."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -4,8 +4,6 @@ That systemd knows the machine's units but starts none of them by itself. The ma
 from the sandbox.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Find out why a unit has failed in a drill. Its logs are discarded with the sandbox, so the report must say it."""
 
-from __future__ import annotations
-
 import glob
 import re
 from pathlib import Path

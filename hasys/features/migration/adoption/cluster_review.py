@@ -1,7 +1,5 @@
 """Complete the plan of an adoption with what depends on the hasys cluster and not on the product. There is no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The interface to a cluster manager from which hasys can take over a running service."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

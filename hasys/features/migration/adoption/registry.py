@@ -1,7 +1,5 @@
 """The products from which hasys can take over. They are imported on demand, because most agents never need one."""
 
-from __future__ import annotations
-
 import importlib
 
 from hasys.features.migration.adoption.product import Product

@@ -3,8 +3,6 @@
 A unit is kept off by a drop-in and is not disabled, so a reversal restores exactly what the user had configured.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 

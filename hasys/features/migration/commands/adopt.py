@@ -1,7 +1,5 @@
 """The ``hasys protect --from`` command."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Sequence

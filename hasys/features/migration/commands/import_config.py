@@ -1,7 +1,5 @@
 """The ``hasys config import`` commands, which translate the configuration of other products into manifests."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Read the input of ``hasys config import``, and choose or check the importer from its content."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

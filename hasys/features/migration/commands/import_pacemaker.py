@@ -1,7 +1,5 @@
 """The command ``hasys config import pacemaker``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import click

@@ -1,7 +1,5 @@
 """Detect the product to which a configuration belongs. Products are named like their ``hasys import`` commands."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The result of an import: the objects of a manifest, and every setting that could not be translated."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Add the resources that replace or run the start and stop scripts of another product."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ This is not a complete shell parser. Whatever it does not understand is a comman
 script is then kept as it is instead of being replaced by resources.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

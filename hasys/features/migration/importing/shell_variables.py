@@ -1,7 +1,5 @@
 """Parse a file of shell variable assignments without running a shell, and report the lines that would need one."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

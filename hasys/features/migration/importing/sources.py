@@ -1,7 +1,5 @@
 """Read the files of a directory or a ZIP archive for an importer, within fixed limits. Nothing is extracted or run."""
 
-from __future__ import annotations
-
 import os
 import zipfile
 import zlib
@@ -53,7 +51,7 @@ def read_archive(path: Path) -> Files:
                     files[member.filename.replace("\\", "/").removeprefix("./")] = _to_text(data)
                     total += len(data)
                 _check_limits(path, count, total)
-    except (zipfile.BadZipFile, zlib.error, OSError, EOFError, RuntimeError, ValueError):
+    except zipfile.BadZipFile, zlib.error, OSError, EOFError, RuntimeError, ValueError:
         raise Refused(
             msg("importer.bad_archive", "{path} is damaged or encrypted; unpack it and name the directory", path=path)
         ) from None

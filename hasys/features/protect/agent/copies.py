@@ -1,7 +1,5 @@
 """What a Standby needs a copy of, and the index of the copy that it has. The agent and its job share this."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Mapping

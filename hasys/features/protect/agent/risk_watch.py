@@ -1,7 +1,5 @@
 """Keep the settings that can lose acknowledged data in the status of the units that run on this node."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Callable, Sequence

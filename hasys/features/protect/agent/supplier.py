@@ -3,8 +3,6 @@
 The agent only decides when. A job in a process of its own reads and writes the files.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from contextlib import suppress

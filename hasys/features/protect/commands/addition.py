@@ -1,7 +1,5 @@
 """The proposal of ``hasys protect`` for an existing group: add units, jobs and paths, ignore some, or merge groups."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Check that the node on which ``hasys protect`` runs is the right one to supply the data that a group gains."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Mapping, Sequence

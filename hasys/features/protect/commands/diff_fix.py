@@ -1,7 +1,5 @@
 """The option ``--fix`` of ``hasys doctor diff``, which makes the Standbys equal to the Active."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from hasys.api.schema.reasons import redundancy_reason

@@ -1,7 +1,5 @@
 """Find what would keep the directories of an application from being replicated, while it still runs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

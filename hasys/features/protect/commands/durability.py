@@ -1,7 +1,5 @@
 """Plan the changes of the settings with which a service would lose acknowledged data at a failover."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress

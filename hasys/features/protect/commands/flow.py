@@ -1,7 +1,5 @@
 """Build, check and print the proposal of ``hasys protect`` for a new group, and pass it to its procedure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

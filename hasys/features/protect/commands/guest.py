@@ -1,7 +1,5 @@
 """Build, check and print the proposal of ``hasys protect`` for a libvirt guest, and carry it out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path

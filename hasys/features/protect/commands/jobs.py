@@ -1,7 +1,5 @@
 """The scheduled jobs in the proposal of ``hasys protect``."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

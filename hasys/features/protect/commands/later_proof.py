@@ -1,7 +1,5 @@
 """Plan the proof of an existing group, after it has gained units or when the user asks for it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.api.schema.proofs import proof_monitors

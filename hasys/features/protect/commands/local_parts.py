@@ -1,7 +1,5 @@
 """Record what stays outside a new group. The comparison reports the linked units, but not what was skipped."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.api.schema.linked_units import update_linked_units

@@ -1,7 +1,5 @@
 """Show the units that ``hasys protect`` generates."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Find the scheduled jobs that ``hasys config delete group`` has left behind their gate."""
 
-from __future__ import annotations
-
 import os
 
 from hasys.model.scheduled_jobs import gate_program

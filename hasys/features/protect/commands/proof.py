@@ -1,7 +1,5 @@
 """Plan and run the proof with which ``hasys protect`` ends."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Print the group that ``hasys protect`` proposes, and ask for confirmation."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict

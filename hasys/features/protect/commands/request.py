@@ -1,7 +1,5 @@
 """The input of the steps of ``hasys protect``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Turn the arguments of ``hasys protect`` into the units of an application."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 from functools import cache

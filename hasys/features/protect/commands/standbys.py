@@ -1,7 +1,5 @@
 """The generated units and the plans for the other nodes in the proposal of ``hasys protect``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Decide whether a new group mounts the disk that has its data, or replicates that data."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from dataclasses import replace

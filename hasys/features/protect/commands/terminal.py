@@ -1,7 +1,5 @@
 """Connect the procedures of ``hasys protect`` and ``hasys unprotect`` to the terminal."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """Ask the nodes about the shared disks that a group takes from /etc/fstab."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Plan the installation of the module ``kvm`` together with the move of the guest's files."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING

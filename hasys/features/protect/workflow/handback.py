@@ -6,8 +6,6 @@ remains to be done, because the deletion removes that information from the store
 From the stop on, a failed step ends the command only if the services would otherwise run twice or without their data.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import (
@@ -93,7 +91,7 @@ async def repeat_once(step: Callable[[], Awaitable[_Result]], on_warning: Progre
     """Run a repeatable step on which a stopped service waits. An agent or a leader may just have restarted."""
     try:
         return await step()
-    except (Superseded, NotFound):
+    except Superseded, NotFound:
         raise
     except HasysError as error:
         on_warning(msg("unprotect.repeating", "{error}; trying again", error=error))

@@ -1,7 +1,5 @@
 """Add scheduled jobs to a group, copy them to its other nodes, and remove them. Every function can be repeated."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Iterable, MutableSequence, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Give a server that joins an existing group the software and the scheduled jobs that the Active has."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Give Standbys the accounts, packages and files that a group needs. The nodes exchange the content directly."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace

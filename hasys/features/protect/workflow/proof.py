@@ -1,7 +1,5 @@
 """Prove that a protected group works on its Standby, by a drill or by a switchover."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.data_holders import has_current_replicas

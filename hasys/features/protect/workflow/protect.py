@@ -4,8 +4,6 @@ The group first has only the node on which the service runs. The other nodes are
 service has answered at the virtual IP. A failed attempt therefore cannot fail over, and replaces no files elsewhere.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence

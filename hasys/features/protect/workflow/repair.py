@@ -1,7 +1,5 @@
 """Prepare Standbys for a group that exists, for ``hasys diff --fix`` and for a new machine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING

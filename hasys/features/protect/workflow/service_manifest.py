@@ -1,7 +1,5 @@
 """Render the manifest of a group for an application, or for a service that has no module."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Choose the check with which a monitor watches one unit of an application."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hasys.model.service_protection import UnitProfile

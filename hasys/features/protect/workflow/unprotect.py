@@ -1,7 +1,5 @@
 """Plan the removal of a group's protection: find the node that has the current data, and what returns to it."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Single sign-on through OpenID Connect or LDAP, configured by a file in the manager's data directory."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The identity of a user as an LDAP directory or an OpenID Connect provider reports it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

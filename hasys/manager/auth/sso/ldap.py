@@ -1,7 +1,5 @@
 """Authenticate users by binding to an LDAP server with their name and password."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

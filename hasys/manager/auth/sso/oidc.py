@@ -3,8 +3,6 @@
 The browser is redirected to the provider and returns with a code that is valid for one login.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import re

@@ -1,7 +1,5 @@
 """Parse ``sign-on.yaml`` in the manager's data directory. The field names of the classes are the keys of that file."""
 
-from __future__ import annotations
-
 from dataclasses import MISSING, dataclass, fields
 from pathlib import Path
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """The entry point for Alembic. :class:`hasys.manager.database.Database` provides the connection."""
 
-from __future__ import annotations
-
 from alembic import context
 
 from hasys.manager.database.tables import METADATA

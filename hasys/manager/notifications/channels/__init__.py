@@ -1,7 +1,5 @@
 """The notification channels, one per module. They block, so each message is sent in its own thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hasys.manager.notifications.channels import (

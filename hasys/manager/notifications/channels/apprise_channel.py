@@ -1,7 +1,5 @@
 """The channel for SMS, chat and other services, which uses the Apprise library."""
 
-from __future__ import annotations
-
 import html
 import logging
 import re

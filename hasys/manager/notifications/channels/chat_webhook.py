@@ -1,7 +1,5 @@
 """The chat services that Apprise does not support. The URL of their incoming webhook identifies them."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Only root decides what can run. A contact names a file in one directory, and can
 the environment, so no shell parses it and other users do not see it in the process list.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Definitions that all channels share: the timeout, errors, TLS, and the formatting of server responses."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterator

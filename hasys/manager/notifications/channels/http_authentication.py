@@ -1,7 +1,5 @@
 """The headers with which a gateway authenticates a request. A template cannot compute them."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import secrets

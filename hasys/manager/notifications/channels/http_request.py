@@ -1,7 +1,5 @@
 """Send one HTTP request for a channel. Redirects are not followed, because they could leak the message."""
 
-from __future__ import annotations
-
 import http.client
 from collections.abc import Callable, Mapping
 from urllib.parse import urlsplit

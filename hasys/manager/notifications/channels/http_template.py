@@ -4,8 +4,6 @@ A template has no logic. Each ``{{name}}`` is replaced once, and its value is es
 the text of an event cannot change the structure of a request.
 """
 
-from __future__ import annotations
-
 import html
 import json
 import re

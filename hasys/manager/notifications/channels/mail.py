@@ -1,7 +1,5 @@
 """The mail channel, which sends messages through SMTP."""
 
-from __future__ import annotations
-
 import base64
 import re
 import smtplib

@@ -1,7 +1,5 @@
 """The parts of a message that an HTTP template or a program can use."""
 
-from __future__ import annotations
-
 import unicodedata
 from datetime import datetime
 

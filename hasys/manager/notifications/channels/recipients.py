@@ -1,7 +1,5 @@
 """Deliver a message to each recipient of a contact separately."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """The short form of a message that a server has rejected. It has names and event reasons, and no free text."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.manager.notifications.incidents import headline_event

@@ -1,7 +1,5 @@
 """The SNMP channel: one SNMPv2c trap per event. docs/reference/HASYS-MIB.txt describes the traps."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 import time

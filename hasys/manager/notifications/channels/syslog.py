@@ -1,7 +1,5 @@
 """The syslog channel: one RFC 5424 record per event, over UDP, or over TCP or TLS with octet counting."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The webhook channel: an HTTP POST of JSON, signed as specified at https://www.standardwebhooks.com."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

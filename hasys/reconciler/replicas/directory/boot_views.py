@@ -3,8 +3,6 @@
 Without them, a cron job or a timer that catches up after a power outage changes every replica, and none can serve.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Collection, Iterable

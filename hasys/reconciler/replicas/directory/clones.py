@@ -1,7 +1,5 @@
 """Run the clone processes that give backups and drills a consistent state of replicated directories."""
 
-from __future__ import annotations
-
 import logging
 import subprocess
 from collections.abc import AsyncIterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The files that say whether a node of a pair may return its in-sync set to the store, and whether it has."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from pathlib import Path
@@ -28,7 +26,7 @@ class HandoverMarkers:
         """Return the term of the set that was given back, or None. The empty marker of release 0.5.0 counts as 0."""
         try:
             return records.read(self.given, lambda content: int(content or b"0"))
-        except (records.Damaged, OSError):
+        except records.Damaged, OSError:
             return math.inf
 
     def clear_given(self) -> None:

@@ -1,7 +1,5 @@
 """Manage this node's directory workers, one for each group with replicated directories that may run here."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress

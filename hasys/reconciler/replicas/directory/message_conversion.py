@@ -1,7 +1,5 @@
 """The context of a node's directory workers, and pure conversions between their messages and the store's objects."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

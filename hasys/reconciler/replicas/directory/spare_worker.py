@@ -5,8 +5,6 @@ has connected. Most of a worker's start is the loading of its code, which a spar
 runs. It touches no file until it is activated, and exits when its connection to the agent closes.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from contextlib import suppress
@@ -64,7 +62,7 @@ class SpareWorker:
             # The kernel may take several milliseconds to move a process.
             await to_thread.run_sync(cgroup.procs_file.write_text, str(process.pid))
             await stream.send(b"1")
-        except (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError):
+        except OSError, anyio.BrokenResourceError, anyio.ClosedResourceError:
             return None
         finally:
             self.discard()

@@ -1,7 +1,5 @@
 """Return a group's in-sync set to the store in place of the agent. See :mod:`hasys.reconciler.replicas.stand_in`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.api.client import Client

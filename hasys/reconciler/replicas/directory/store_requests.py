@@ -4,8 +4,6 @@ In a two-node cluster without a witness, the last primary owns the in-sync set. 
 moves to the other node. See :attr:`hasys.model.in_sync_set.CopySet.kept`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 

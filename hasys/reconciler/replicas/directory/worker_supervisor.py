@@ -5,8 +5,6 @@ touches the files (see :mod:`hasys.directories`). This module starts the worker,
 become the primary or to stop, and forwards its requests to the store.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

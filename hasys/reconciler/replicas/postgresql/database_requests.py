@@ -1,7 +1,5 @@
 """Carry out :mod:`hasys.api.schema.node_steps.postgresql_steps` on this node's replica of a database."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Concatenate
 

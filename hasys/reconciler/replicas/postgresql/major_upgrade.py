@@ -1,7 +1,5 @@
 """Carry out the steps of ``hasys postgresql upgrade`` on this node's replica of a database."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ a standby serves no clients and therefore runs outside the lease. When the group
 over the running replica and promotes it.
 """
 
-from __future__ import annotations
-
 import hmac
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ The process (:mod:`hasys.node.health.patroni_checks`) has a cgroup of its own. I
 the agent, because a load balancer closes the clients' sessions when the checks fail.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import sys

@@ -1,7 +1,5 @@
 """Answer requests for replica records in place of the agent. See :mod:`hasys.reconciler.replicas.stand_in`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.config import NodeConfig

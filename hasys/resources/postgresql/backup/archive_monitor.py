@@ -1,7 +1,5 @@
 """Keep the WAL archive of a primary complete, and report its state and the backups in the repository."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from contextlib import suppress

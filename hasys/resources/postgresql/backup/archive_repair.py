@@ -5,8 +5,6 @@ left unfinished. ``archive_mode = always`` is no solution, because two servers t
 temporary file in the repository.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The PostgreSQL settings that archiving with pgBackRest requires."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import PurePosixPath
 

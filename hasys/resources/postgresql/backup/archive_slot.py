@@ -4,8 +4,6 @@ Every replica has its own physical replication slot, which has no consumer. hasy
 ``max_slot_wal_keep_size`` limits the WAL that it retains.
 """
 
-from __future__ import annotations
-
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.backup.archive_repair import mark_archived
 from hasys.resources.postgresql.control_data import format_lsn

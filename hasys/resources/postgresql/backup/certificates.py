@@ -5,8 +5,6 @@ This runs as a separate process because the library is large. It reads the passw
 standard input, and prints a JSON object with the members ``ca``, ``cert`` and ``key``.
 """
 
-from __future__ import annotations
-
 import datetime
 import hmac
 import ipaddress

@@ -3,8 +3,6 @@
 The standby reads, checks and compresses the files. The primary only passes the result on to the repository.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 

@@ -3,8 +3,6 @@
 ``spec.backup`` overrides that command, so it easily survives unnoticed, and takes effect in a copy without the field.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

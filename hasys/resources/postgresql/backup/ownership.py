@@ -8,8 +8,6 @@ A clone of the whole cluster has the same group and the same servers, and differ
 therefore also names the machine on which this replica has used each stanza.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging
@@ -133,7 +131,7 @@ class StanzaOwnership:
     def _read(self, data: Path | None = None) -> dict[str, set[str]]:
         try:
             return records.read((data or self._cluster.data) / FILE_NAME, _parse) or {}
-        except (OSError, records.Damaged):
+        except OSError, records.Damaged:
             return {}
 
     def _write(self, entries: dict[str, set[str]], data: Path | None = None) -> None:

@@ -4,8 +4,6 @@ hasys writes no pgBackRest configuration file. It passes the options that it kno
 every credential, stay in the user's file.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

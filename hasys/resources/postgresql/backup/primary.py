@@ -1,7 +1,5 @@
 """The backup tasks of the primary: watch the archive, and take the backups that are due or requested."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Sequence

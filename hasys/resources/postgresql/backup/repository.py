@@ -1,7 +1,5 @@
 """Read which backups and WAL files a pgBackRest repository contains."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

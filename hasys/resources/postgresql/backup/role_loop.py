@@ -1,7 +1,5 @@
 """The loop that the backup tasks of both roles share, which follows changes of ``spec.backup``."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import closing, suppress
 from functools import partial

@@ -3,8 +3,6 @@
 The decisions depend only on the backups in the repository, so a new primary continues the schedule of the former one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, time, timedelta

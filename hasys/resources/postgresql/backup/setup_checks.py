@@ -1,7 +1,5 @@
 """Check on one node that archiving would work, before ``spec.backup`` is set and afterward."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The backup tasks of a standby: retain unarchived WAL, serve the data files, and check the repository."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Create or upgrade the stanza of a database, but never one that may be the wrong one."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """The backup state of one replica: what it reports, what it knows of the other replicas, and who waits for a backup."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

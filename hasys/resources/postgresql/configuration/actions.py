@@ -3,8 +3,6 @@
 Every function raises ``HasysError`` on failure.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The set of a server's configuration files, and the traversal of their includes. The module does no I/O."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator, Mapping, Sequence

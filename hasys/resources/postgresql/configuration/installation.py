@@ -1,7 +1,5 @@
 """Replace this node's configuration files with those of a publication. Every function blocks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hasys.model.coded_messages import msg

@@ -4,8 +4,6 @@ The agent runs as root in a directory that the server's user can change. It ther
 could read too, and follows no link to a directory that root did not create.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Iterable, Sequence
@@ -83,7 +81,7 @@ def _stamp(path: Path, announce: Announce) -> Stamp:
     announce(path)
     try:
         status = path.stat()
-    except (OSError, ValueError):  # An include may contain a null character.
+    except OSError, ValueError:  # An include may contain a null character.
         return None
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
@@ -105,7 +103,7 @@ class DiskSource:
                 if not (stat.S_ISREG(status.st_mode) and self._may_read(status)):  # It may be a link to /dev/null.
                     return None
                 text = read_limited(file, MAX_BYTES).decode("utf-8", "surrogateescape").replace("\r\n", "\n")
-        except (FileNotFoundError, NotADirectoryError, PermissionError, ValueError):
+        except FileNotFoundError, NotADirectoryError, PermissionError, ValueError:
             return None
         text = self._settings.without_managed_lines(text)
         return ConfigFile(kind, text, status.st_mode & 0o666, status.st_uid == 0, status.st_gid == 0)
@@ -121,7 +119,7 @@ class DiskSource:
         self.stamps[path] = _stamp(path, self._announce)
         try:
             return [entry for entry in os.listdir(path) if not os.path.isdir(path / entry)]
-        except (FileNotFoundError, NotADirectoryError, PermissionError, ValueError):
+        except FileNotFoundError, NotADirectoryError, PermissionError, ValueError:
             return None
 
 

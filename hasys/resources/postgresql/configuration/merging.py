@@ -1,7 +1,5 @@
 """Combine the primary's configuration files with the lines that belong to one node. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 

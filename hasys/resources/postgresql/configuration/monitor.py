@@ -1,7 +1,5 @@
 """The periodic task that shares a replica's configuration, and reports pending restarts, errors and warnings."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ The flag ``pg_settings.pending_restart`` alone is not reliable. It stays set aft
 files again, and it misses a limit that hasys raised on the command line and that no file sets.
 """
 
-from __future__ import annotations
-
 import os
 
 from hasys.model.postgresql_settings import PendingRestart

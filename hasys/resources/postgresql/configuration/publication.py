@@ -5,8 +5,6 @@ standbys through the WAL. Nobody connects to that database, so the setting is ne
 disappears with the role. Every role can read it, and pg_hba.conf may hold passwords, so it is encrypted.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

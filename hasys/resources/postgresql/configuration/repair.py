@@ -1,7 +1,5 @@
 """Diagnose and unblock a server that its settings keep from starting."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path

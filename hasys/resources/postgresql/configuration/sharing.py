@@ -7,8 +7,6 @@ as it arrives, and the latest one before it starts or is promoted.
 No error here may end a role. Errors appear in the status, and the next check tries again.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

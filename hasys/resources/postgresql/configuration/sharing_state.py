@@ -1,7 +1,5 @@
 """The record of the publication that this node's files correspond to. It survives a rewind, a clone and a reboot."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path
@@ -36,7 +34,7 @@ def read_state(cluster: PostgresCluster, password: str) -> SharingState:
         stored = records.read(_path(cluster), json.loads, records.IfRemoved.ACCEPT) or {}
         publication = Publication.decrypt(stored["publication"], password)
         return SharingState(publication, tuple(stored["hidden"]), stored["outdated"], "failed" in stored)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return SharingState()
 
 

@@ -1,7 +1,5 @@
 """Parse the lines of postgresql.conf, pg_hba.conf and pg_ident.conf. The module does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

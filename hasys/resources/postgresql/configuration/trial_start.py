@@ -4,8 +4,6 @@ A postmaster checks combinations of settings, loads its libraries and sets up TL
 runs one on a scratch directory that has only the control file. It opens no socket and exits by itself.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

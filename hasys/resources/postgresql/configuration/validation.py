@@ -1,7 +1,5 @@
 """Check whether a server on this node could start with a configuration."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The parts of a handover that the primary and the standbys have in common."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Remove the last traces of hasys from a server that Patroni manages again. Every step can be repeated."""
 
-from __future__ import annotations
-
 import logging
 
 from hasys.resources.postgresql import control_data, debian_units

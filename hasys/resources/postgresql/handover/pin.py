@@ -5,8 +5,6 @@ pin is therefore set with ``ALTER SYSTEM``, which overrides Patroni's file. It l
 Patroni and under its name in hasys, because a standby changes its name when it reconnects. The module does no I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

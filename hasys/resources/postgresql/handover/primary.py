@@ -1,7 +1,5 @@
 """Run a primary that came from Patroni. No error in this module stops the server."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Run a standby that came from Patroni. It reconnects to its primary once per handover, and is never restarted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import anyio

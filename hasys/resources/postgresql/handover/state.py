@@ -4,8 +4,6 @@ Only the steps of ``hasys adopt`` write it. It lies next to the data directory, 
 until Patroni manages the database again.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass, field
 from pathlib import Path

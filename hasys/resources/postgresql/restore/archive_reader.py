@@ -1,7 +1,5 @@
 """Read the timelines and the list of WAL segments from a pgBackRest repository."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -86,6 +84,6 @@ def read_last_time(cluster: PostgresCluster, segment: Path) -> datetime | None:
     try:
         with commands.Process(argv, timeout=commands.UNTIL_STALLED, environment={"LC_ALL": "C", "TZ": "UTC"}) as dump:
             latest = max((match[1] for match in map(_RECORD_TIME.search, dump.lines()) if match), default="")
-    except (FileNotFoundError, commands.CommandError):
+    except FileNotFoundError, commands.CommandError:
         return None
     return datetime.fromisoformat(latest).replace(tzinfo=UTC) if latest else None

@@ -1,7 +1,5 @@
 """Choose the backup from which a recovery starts. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 

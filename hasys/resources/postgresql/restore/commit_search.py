@@ -5,8 +5,6 @@ transaction which no rollback undoes, such as ``DROP DATABASE`` and ``setval``. 
 last earlier commit.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -76,7 +74,7 @@ class CommitSearch:
         async def fetch(index: int) -> None:
             try:
                 await self.fetch(names[index], files[index])
-            except (PgBackRestFailed, OSError):
+            except PgBackRestFailed, OSError:
                 failed.append(index)
 
         async with anyio.create_task_group() as tasks:

@@ -1,7 +1,5 @@
 """Recover a backup for a drill, using only what the repository holds."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

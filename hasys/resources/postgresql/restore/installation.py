@@ -4,8 +4,6 @@ Files are hard-linked where possible, so that this takes little time and no spac
 is complete, so every phase can be repeated after a power loss. Every function blocks on the disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -3,8 +3,6 @@
 The server may be running, stopped or damaged. Every function blocks on the disk.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil
@@ -79,6 +77,6 @@ def _read_segment_size(file: Path, system_id: str) -> int:
     try:
         with file.open("rb") as reader:
             address, system, size = _SEGMENT_HEADER.unpack(reader.read(_SEGMENT_HEADER.size))
-    except (FileNotFoundError, struct.error):
+    except FileNotFoundError, struct.error:
         return 0
     return int(size) if size and str(system) == system_id and address == segment_start(file.name, size) else 0

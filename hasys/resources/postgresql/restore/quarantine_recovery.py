@@ -1,7 +1,5 @@
 """Stage a quarantined database in place of a backup, and replay its WAL to the end. The entry is only read."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Mapping

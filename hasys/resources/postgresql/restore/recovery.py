@@ -1,7 +1,5 @@
 """Restore a backup and replay WAL up to a target, without touching the node's real server."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Mapping, Sequence

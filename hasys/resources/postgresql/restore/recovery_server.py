@@ -4,8 +4,6 @@ The server stays a standby, so it neither writes WAL nor runs subscriptions. It 
 port, and does not archive.
 """
 
-from __future__ import annotations
-
 import shlex
 import signal
 import tempfile

@@ -1,7 +1,5 @@
 """Fill an empty replica from a backup and the WAL archive, which spares the primary a base backup."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

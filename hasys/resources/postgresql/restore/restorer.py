@@ -5,8 +5,6 @@ previous data, and the group can run on any of them. After it, only this node ma
 installation before it does anything else with the data directory.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 Every method blocks on the disk.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterable

@@ -3,8 +3,6 @@
 A replica that had anything which the restore undid is rewound or cloned, and both copy the stamp with the data.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Each failover continues the previous timeline. A restore starts a branch, so the timelines in an archive form a tree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import dataclass
 from functools import cached_property

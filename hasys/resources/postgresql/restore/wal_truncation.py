@@ -4,8 +4,6 @@ The data directory then looks like that of a standby whose primary failed at the
 follow a primary, like any other replica.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ The value is written together with ``synchronous_standby_names``. Consumers ther
 store allows it to take over.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

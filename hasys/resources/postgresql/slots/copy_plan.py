@@ -1,7 +1,5 @@
 """Decide how a standby brings its copies of replication slots up to date. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

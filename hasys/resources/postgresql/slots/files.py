@@ -7,8 +7,6 @@ removes the marker together with the slot.
 The functions access the disk, so they are called in threads.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -5,8 +5,6 @@ connection, a later request looks like that of a consumer that skips changes. A 
 the sender's disk, so the end of the former primary's WAL decides the question for all consumers.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 

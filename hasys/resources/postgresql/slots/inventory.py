@@ -4,8 +4,6 @@ The comment is replicated like any other row. A standby therefore notices a new 
 the next primary knows which slots it lacks, even after a failover.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable
@@ -70,7 +68,7 @@ class SlotInventory:
             gaps = stored.get("unverified", {})
             unverified = {name: WalGap(int(gaps[name]["fork"]), int(gaps[name]["end"])) for name in _valid_names(gaps)}
             return cls(int(stored["timeline"]), physical, logical, invalid, unverified)
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             return cls()
 
     @classmethod

@@ -1,7 +1,5 @@
 """Decide which member slots the primary keeps, which retain WAL for the other replicas. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 

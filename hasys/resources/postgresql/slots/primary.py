@@ -1,7 +1,5 @@
 """Maintain the replication slots of a primary: its member slots, the inventory, and the events about lost slots."""
 
-from __future__ import annotations
-
 import json
 import logging
 import math

@@ -1,7 +1,5 @@
 """Report the replication slots of a server to the store."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from hasys.resources.postgresql.replica_context import ReplicaContext

@@ -1,7 +1,5 @@
 """The description of a replication slot, and the names of the slots that hasys owns."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

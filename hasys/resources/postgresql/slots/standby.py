@@ -1,7 +1,5 @@
 """Keep a standby's copies of the primary's replication slots up to date."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress

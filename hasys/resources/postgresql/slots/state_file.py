@@ -4,8 +4,6 @@ The layout comes from ``ReplicationSlotOnDisk`` in src/backend/replication/slot.
 in src/include/replication/slot.h. The fields up to ``confirmed_flush`` have the same offsets in PostgreSQL 13 to 18.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 

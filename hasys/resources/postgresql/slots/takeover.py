@@ -6,8 +6,6 @@ primary, and would silently skip every transaction that commits before it. After
 moves its WAL position forward before it accepts commits.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from dataclasses import replace

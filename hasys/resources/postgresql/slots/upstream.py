@@ -1,7 +1,5 @@
 """Read the replication slots of the primary on another node, and the files that recreate them."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Mapping

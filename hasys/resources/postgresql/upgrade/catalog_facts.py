@@ -1,7 +1,5 @@
 """Query a running replica for the properties of its database that matter for an upgrade."""
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import dataclass

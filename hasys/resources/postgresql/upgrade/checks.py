@@ -1,7 +1,5 @@
 """Check on one node, while the database keeps running, that an upgrade can succeed there."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

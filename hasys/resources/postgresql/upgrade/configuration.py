@@ -1,7 +1,5 @@
 """Copy the configuration of the old instance to the new one, and adapt it to the new paths and the new version."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

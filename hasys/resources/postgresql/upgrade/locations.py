@@ -1,7 +1,5 @@
 """Derive the name and the directories of the instance of a new major version from those of the old instance."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Read and write ``<data directory>.upgrade``, which records how far the upgrade of an old instance has come."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """Create and remove the empty instance of the new major version."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path

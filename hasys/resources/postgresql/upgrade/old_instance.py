@@ -3,8 +3,6 @@
 Every function can be repeated after an interruption.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Run ``pg_upgrade`` with temporary servers that nothing else can reach or depend on."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Upgrade a temporary copy of the local replica, to find failures and to measure the duration beforehand."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import anyio

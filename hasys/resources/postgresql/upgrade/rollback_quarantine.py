@@ -1,7 +1,5 @@
 """Move the instance of the new version to the quarantine after a rollback. It has the writes since the upgrade."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from dataclasses import replace

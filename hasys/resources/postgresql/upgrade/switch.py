@@ -1,7 +1,5 @@
 """Convert the primary's data while its server is stopped, and have the store switch to the new instance."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Run the programs of PostgreSQL for an upgrade, and keep their output in a log file."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """What one node remembers about the packages of a group."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Ask dpkg or rpm about the packages that can migrate a group's data."""
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import os

@@ -8,8 +8,6 @@ The unpackaged programs are stored as one entry among the packages, under a name
 therefore keeps them when it writes the record, and a database needs no second comment.
 """
 
-from __future__ import annotations
-
 import base64
 import errno
 import logging
@@ -133,7 +131,7 @@ def _read_attribute(path: str) -> str:
 def _decode(text: str) -> _Stored | None:
     try:
         record: _Stored = dataclass_json.decode(_Stored, zlib.decompress(base64.b64decode(text)))
-    except (ValueError, zlib.error, dataclass_json.DecodeError):
+    except ValueError, zlib.error, dataclass_json.DecodeError:
         log.warning("ignoring a damaged record of package versions")
         return None
     return record

@@ -1,7 +1,5 @@
 """Find the groups whose packages matter to their data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

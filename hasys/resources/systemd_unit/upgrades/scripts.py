@@ -8,8 +8,6 @@ package's other control files, where debconf looks for them.
 finds the wrappers of Debian's helpers through links in its ``PATH`` instead.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Compare the packages of this node with a group's data, and record what they do to it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The rules for the version of one package on a node and the version of the data. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from functools import cmp_to_key

@@ -1,7 +1,5 @@
 """An Ansible connection plugin that enters the namespaces of a lab machine instead of using the network."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

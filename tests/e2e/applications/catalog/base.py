@@ -1,7 +1,5 @@
 """The interface of an application under test, and the parts that the setup scripts share."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 
 from tests.e2e.applications.browser import PASSWORD, Browser

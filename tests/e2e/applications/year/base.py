@@ -1,7 +1,5 @@
 """The description of an application whose year is tested."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Compare what an application has with what it has acknowledged to its client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The next version of an application, and the commands with which an administrator installs it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

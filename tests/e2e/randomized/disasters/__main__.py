@@ -7,8 +7,6 @@ decides the actions and their timing, not how processes interleave. After a viol
 ``out/disaster-SEED``.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -3,8 +3,6 @@
 Each line of FILE has a number and the wall-clock time of its request, in seconds.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 import time
@@ -28,7 +26,7 @@ def main() -> None:
                         if int(stream.readline()) == number:
                             ack_log.write(f"{number} {requested_at:.3f}\n")
                         time.sleep(0.02)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 time.sleep(0.1)
 
 

@@ -1,7 +1,5 @@
 """The environment of the disaster test: two sites, a directory replicated to both, and a client for each site."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -4,8 +4,6 @@ Correct commands resolve the situations that the cluster must not resolve by its
 of an operator who did not phone first.
 """
 
-from __future__ import annotations
-
 import re
 import time
 

@@ -1,7 +1,5 @@
 """One round of the disaster test: run the schedule, wait for recovery, check, and return to the primary site."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress

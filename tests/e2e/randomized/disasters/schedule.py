@@ -5,8 +5,6 @@ checks the status and when the operator makes a mistake. The commands depend on 
 (:mod:`tests.e2e.randomized.disasters.operator`).
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ for the address or an event reports a new epoch. It also prints the longest outa
 which clients do not notice.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

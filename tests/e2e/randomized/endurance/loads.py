@@ -4,8 +4,6 @@ Each load is a context manager that starts it on a settled cluster and stops it 
 raises if the load has died, because a load that has ended proves nothing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """Apply one load for a given time, and collect the evidence of role changes."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from pathlib import Path

@@ -3,8 +3,6 @@
 This script runs on the client machine of the lab.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from itertools import count

@@ -6,8 +6,6 @@
 ``--administrator`` replaces them with power failures, and an administrator who follows the advice of hasys.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -4,8 +4,6 @@ The administrator knows only the output of hasys, and never confirms that a runn
 rule that hasys must keep.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import signal
@@ -396,7 +394,7 @@ def run_administrator(
                 violations.append(f"--steps {','.join(taken)}  # {error!r:.300}")
                 try:
                     evidence.save(world, records / f"violation-{len(violations)}")
-                except (LabError, OSError):
+                except LabError, OSError:
                     log(f"the evidence is incomplete: {traceback.format_exc()}")
             else:
                 break

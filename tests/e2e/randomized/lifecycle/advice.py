@@ -1,7 +1,5 @@
 """Read the output of hasys as an administrator does: what it tells them to do, and what it says will be lost."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The rule that hasys serves wherever a single server would, and the exceptions that the guarantees list."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, IntEnum

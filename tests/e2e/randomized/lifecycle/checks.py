@@ -1,7 +1,5 @@
 """The invariants that must hold after each step. The reports of hasys are compared with the client's record."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping
 

@@ -6,8 +6,6 @@ the numbers that the service has. A URL is ``files://ADDRESS:PORT``, ``redis://A
 ``postgresql://USER:PASSWORD@ADDRESS``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """The control of the life-cycle test: a server without hasys that runs the same services for the same clients."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """An episode: faults that stay are added one by one and then repaired, and hasys is compared with the control."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The files that explain a violation: logs, the clients' records, and what hasys reports on each node."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The named faults of the comparison with a control. Each hits a member and its twin in the same way."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext

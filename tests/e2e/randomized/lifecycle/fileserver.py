@@ -5,8 +5,6 @@ Numbers are spread over many files, so that most files are no longer written to 
 With ``--cache``, it keeps the numbers in memory and saves them when it is stopped, as Redis does by default.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socketserver

@@ -3,8 +3,6 @@
 A quarantine excuses nothing. A write that has left and returned needs a new prompt to leave again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Compare the manager's alerts and availability report with the observations of the clients."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Run steps on one cluster, and apply the checks after each."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterable, Iterator
@@ -38,7 +36,7 @@ def run(
             step.run(world, rng)
             steps.observe(world)
             checks.check_one_holder(world, began)
-    except (Exception, KeyboardInterrupt):
+    except Exception, KeyboardInterrupt:
         if records is not None:
             evidence.save(world, records)
         raise

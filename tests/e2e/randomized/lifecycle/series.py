@@ -1,7 +1,5 @@
 """A series of episodes in one topology. A violation ends only its cluster, and the series goes on with a new one."""
 
-from __future__ import annotations
-
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ A step declares when it is possible and how often it is drawn. Faults stay in fo
 meet a degraded cluster. A command may be refused; it may never lose data.
 """
 
-from __future__ import annotations
-
 import re
 import signal
 import time

@@ -1,7 +1,5 @@
 """The arrangements of members on which the life-cycle test runs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 DR_NODE, DR_SITE = "dr1", "busan"

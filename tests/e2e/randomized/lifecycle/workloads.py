@@ -1,7 +1,5 @@
 """One group for each kind of data. Each starts from data that existed before hasys, and has a client that writes."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """A running cluster with its workloads, and the test's knowledge of it: active faults and announced losses."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -5,8 +5,6 @@ decides the faults and their timing, not how processes interleave. After a viola
 ``out/storm-SEED``.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import statistics

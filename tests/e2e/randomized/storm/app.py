@@ -4,8 +4,6 @@
 of the lab share that clock, so the files show whether two instances ran at once.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -1,7 +1,5 @@
 """The invariants of every round, checked against the records of the instruments."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Sequence
@@ -52,7 +50,7 @@ def check_status(env: FailoverEnv) -> str:
     """Check that the status, if available, gives a reason for an outage (S5). Return a summary of the status."""
     try:
         status = json.loads(env.cluster.hasys("status", "-o", "json", timeout=15))
-    except (LabError, ValueError):
+    except LabError, ValueError:
         return "no status"
     group = next(g for g in status["groups"] if g["name"] == GROUP)
     if group["phase"] == "Running" and not group["reason"] and not is_served(env, 0.0):

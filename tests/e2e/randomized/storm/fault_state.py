@@ -1,7 +1,5 @@
 """A pure model of the faults that are active in a round, and of whether the cluster must serve despite them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import combinations
 

@@ -1,7 +1,5 @@
 """Inject scheduled faults into a live cluster, and track their effects."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One round of the chaos test: inject the scheduled faults, wait, check, repair, and check again."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

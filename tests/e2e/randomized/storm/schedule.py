@@ -4,8 +4,6 @@ Targets are roles (``active``, ``standby``, ``witness``, ``leader``) that are re
 schedule therefore has the same meaning regardless of which node is Active at the start.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 Its own Python is too old for hasys. tools/guest-python.sh installs a newer one on the host, which the guests mount.
 """
 
-from __future__ import annotations
-
 import os
 import sysconfig
 from compileall import compile_dir

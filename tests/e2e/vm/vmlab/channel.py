@@ -1,7 +1,5 @@
 """A connection that carries one JSON object per line. QEMU's monitor and the guest agent both use this format."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import socket

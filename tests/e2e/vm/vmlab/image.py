@@ -4,8 +4,6 @@ Guests mount the root file system read-only over 9p, with a tmpfs overlay, so no
 root, mmdebstrap and access to a Debian mirror.
 """
 
-from __future__ import annotations
-
 import fcntl
 import gzip
 import hashlib

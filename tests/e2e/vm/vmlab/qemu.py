@@ -1,7 +1,5 @@
 """Guests under QEMU, with KVM where it works and with emulation (TCG) elsewhere."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Test the use of a directory repository with the real restic, and each way in which such a repository fails."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

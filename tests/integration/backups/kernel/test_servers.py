@@ -1,7 +1,5 @@
 """Test repositories on real SFTP, S3 and append-only servers."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable

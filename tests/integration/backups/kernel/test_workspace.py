@@ -1,7 +1,5 @@
 """Test the file operations of a restore on trees that ransomware has been through."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -1,7 +1,5 @@
 """Test that the search attributes the files of root. The test's own memory cgroup stands for the group."""
 
-from __future__ import annotations
-
 import fcntl
 import mmap
 import os

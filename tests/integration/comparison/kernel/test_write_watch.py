@@ -1,7 +1,5 @@
 """Test that the write watch attributes real writes, on a file system of the test's own."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The table of the files that hasys stores. Each module of this package lists those of one component in ``FILES``."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 

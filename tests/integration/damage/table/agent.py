@@ -1,7 +1,5 @@
 """The files of the agent and of its drivers."""
 
-from __future__ import annotations
-
 import getpass
 import json
 import shutil

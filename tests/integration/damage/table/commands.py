@@ -1,7 +1,5 @@
 """The journals and markers of commands that can be interrupted."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace

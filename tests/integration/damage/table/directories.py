@@ -1,7 +1,5 @@
 """The files of a directory replica, in ``.hasys`` and on the node's own disk."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """The files of the guard."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The keys, certificates and settings of a member, a client and the CA, which people may edit and replace."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The files of the web manager and of a fallback notifier."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial

@@ -8,8 +8,6 @@ match what the workloads expect. An operation that was in flight when the primar
 In write-back mode, so may every operation since the last fsync, but only in the order in which they were made.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import os

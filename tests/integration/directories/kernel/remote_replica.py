@@ -1,7 +1,5 @@
 """Turn a node of the environment into an asynchronous replica."""
 
-from __future__ import annotations
-
 from hasys.directories import control_protocol
 from tests.support.directories.environment import Environment
 

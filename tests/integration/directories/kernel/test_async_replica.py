@@ -1,7 +1,5 @@
 """Test an asynchronous replica at another site, with real workers and disks and a WAN link that can fail."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

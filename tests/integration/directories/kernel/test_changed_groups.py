@@ -1,7 +1,5 @@
 """Test adding and removing directories and nodes: each replica matches its status and no file is lost."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that a clone equals its replica at the freeze, whatever changes between any two steps of the copy."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import random

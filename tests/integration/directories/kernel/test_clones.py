@@ -1,7 +1,5 @@
 """Test the life of the clone that backups keep: what it reuses, what it survives, and when it gives way."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

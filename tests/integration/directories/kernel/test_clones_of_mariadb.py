@@ -1,7 +1,5 @@
 """Test that every clone of a busy MariaDB goes through restic, starts, and has only whole transactions."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

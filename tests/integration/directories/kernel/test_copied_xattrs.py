@@ -1,7 +1,5 @@
 """Test files that were copied together with the extended attributes of hasys, as ``cp -a`` and backups do."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

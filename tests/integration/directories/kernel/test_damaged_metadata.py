@@ -1,7 +1,5 @@
 """Test that real workers repair or refuse a replica whose own files are damaged, and lose no acknowledged write."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

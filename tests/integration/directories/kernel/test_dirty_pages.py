@@ -1,7 +1,5 @@
 """Test that the pages in the kernel's cache and the answers about a file agree, in both write modes."""
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

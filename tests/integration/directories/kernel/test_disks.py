@@ -1,7 +1,5 @@
 """Test that synced data survives a power loss of all nodes, and that a full disk loses no acknowledged change."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Test that objects which return to a replica with the IDs of their replacements are replicated as new ones."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test excluded files and patterns with real workers: they stay local, and no replicated or local file is lost."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

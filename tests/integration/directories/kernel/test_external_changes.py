@@ -1,7 +1,5 @@
 """Test that changes made while hasys does not protect a replica are detected, quarantined and repaired."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Test worker faults: acknowledged changes are on every in-sync replica, and the replicas converge afterwards."""
 
-from __future__ import annotations
-
 import os
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Test that a replica has the same capabilities, holes, times and modes as the primary, with real mounts."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

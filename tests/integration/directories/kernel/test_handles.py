@@ -1,7 +1,5 @@
 """Test that kernel file handles, by which an NFS server identifies files, stay valid after a failover."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test with real workers that a handover writes back the replicated data, and only that."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

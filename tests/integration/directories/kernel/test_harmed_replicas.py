@@ -1,7 +1,5 @@
 """Test the repair of replicas that an earlier release has harmed, whichever of them is the primary."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Test that the inode tables show the same changes as stat, on each variant of ext4 and XFS."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test that truncating or allocating a large range costs the event loop little, even if it fails."""
 
-from __future__ import annotations
-
 import os
 import resource
 from pathlib import Path

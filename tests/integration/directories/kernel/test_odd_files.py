@@ -1,7 +1,5 @@
 """Test files that copying tools often mishandle: immutable and append-only files, and extreme timestamps."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

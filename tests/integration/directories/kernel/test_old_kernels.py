@@ -1,7 +1,5 @@
 """Test replicated directories without the system calls of newer kernels, which a seccomp filter takes away."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

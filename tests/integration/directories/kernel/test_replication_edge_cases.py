@@ -3,8 +3,6 @@
 The operations run both while the secondary is connected and while it is down.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Test that a resync finds every change without examining the rest, and reads the disk outside the event loop."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

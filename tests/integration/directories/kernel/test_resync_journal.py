@@ -1,7 +1,5 @@
 """Test that a first sync resumes on a real disk after the Standby has lost power."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that a resync ends while the application keeps renaming what the other replica still needs."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that real workers quarantine the unexpected files of a replica, also on a full disk."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Test that every way to a replica, a DR site, a clone, a backup or a volume gives the files of a plain directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

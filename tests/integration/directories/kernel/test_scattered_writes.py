@@ -1,7 +1,5 @@
 """Test that real workers converge after power losses during scattered writes to a huge sparse file."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

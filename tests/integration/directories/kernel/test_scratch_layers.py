@@ -1,7 +1,5 @@
 """Test the layers that make a secondary's directories writable while dpkg runs. This process stands in for dpkg."""
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

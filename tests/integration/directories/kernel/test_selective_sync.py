@@ -1,7 +1,5 @@
 """Test that a sync makes every change of a replica durable, misses no error, and leaves unrelated data alone."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select

@@ -1,7 +1,5 @@
 """Test that a primary waits for a disk that is slow but makes progress."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import ExitStack

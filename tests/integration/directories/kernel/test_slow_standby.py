@@ -1,7 +1,5 @@
 """Test that a Standby with a slow disk keeps its event loop free, and reports the progress of its checkpoint."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

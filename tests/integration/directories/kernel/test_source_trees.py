@@ -1,7 +1,5 @@
 """Test the calls with which programs extract and remove many small files, in both write modes."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test two primaries that both write during a partition: one side wins and the other's files are quarantined."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that data written on one node appears on the other."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that the worker's event loop leaves reading the disk to threads."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Test that a change of the layout, or one by another program, quarantines and replaces only what it has affected."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

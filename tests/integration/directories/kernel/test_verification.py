@@ -1,7 +1,5 @@
 """Test that real workers resume a verification inside a large file after a pause, a power loss and a switchover."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Test how each node exposes its replicated directories, and the read-only view that protects a replica."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

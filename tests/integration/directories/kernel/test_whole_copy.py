@@ -1,7 +1,5 @@
 """Test that a former primary is copied whole before a resync discards writes that it has acknowledged alone."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test the write-back mode with real mounts: what waits for the other replica, and what survives a move or a crash."""
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Test cloning a directory while it changes: XFS and btrfs share extents, and other file systems copy the data."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

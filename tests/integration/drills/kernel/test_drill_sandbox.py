@@ -3,8 +3,6 @@
 A step that fails must report the reason, because the sandbox's log cannot be read afterwards.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

@@ -1,7 +1,5 @@
 """Test the clients of a kept sandbox, and its limit on disk space, without a cluster."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test the restore of a real MariaDB to a point in time, from real snapshots and binary logs."""
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

@@ -3,8 +3,6 @@
 However the disk was used, the kernel decides when it is free.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

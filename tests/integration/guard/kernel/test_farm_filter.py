@@ -3,8 +3,6 @@
 The tests include each sequence of events that could give a client two servers or none.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Test that a farm keeps its connections and distributes its clients under common host firewall settings."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 The scenarios come from the experience of users who share an address by other means.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

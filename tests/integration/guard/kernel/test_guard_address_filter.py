@@ -3,8 +3,6 @@
 A blocked address must send and answer nothing, and the kernel must block an address by itself when the lease expires.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Iterator

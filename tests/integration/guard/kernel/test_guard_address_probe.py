@@ -1,7 +1,5 @@
 """Test that the guard's address probes pass its own filter and detect other machines, but not this one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the guard process on a real kernel: fencing, release, restart, multiple groups and invalid input."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import shutil

@@ -3,8 +3,6 @@
 test_guard_address_filter.py runs the tests that apply to both filters.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import time

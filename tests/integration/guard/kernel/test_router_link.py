@@ -3,8 +3,6 @@
 The tests pass their own time to ``maintain``, so none of them waits for an interval.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Iterator

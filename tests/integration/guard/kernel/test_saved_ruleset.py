@@ -1,7 +1,5 @@
 """Test that a ruleset saved while the guard runs can be loaded again, and that loading it grants nothing."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import closing

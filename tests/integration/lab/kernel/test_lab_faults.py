@@ -1,7 +1,5 @@
 """Test that each lasting fault has its effect on one machine, and that the effect ends with the block."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test that the lab detects a disk or program held by two nodes, on a real kernel and without hasys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Validate the probe and the watcher against manually moved addresses and keepalived, whose faults are known."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

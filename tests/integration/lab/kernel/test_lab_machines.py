@@ -1,7 +1,5 @@
 """Test that lab machines boot, lose power and lose cables like real ones, and that a lab leaves nothing behind."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Test that a simulated WAN link affects frames as configured, and never affects the observer's frames."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

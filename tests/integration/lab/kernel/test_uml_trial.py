@@ -1,7 +1,5 @@
 """Test the trial boot that decides between User Mode Linux and QEMU, with programs in place of the kernel."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

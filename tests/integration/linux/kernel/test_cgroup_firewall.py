@@ -1,7 +1,5 @@
 """Block the network traffic of real cgroups, and find what would bypass that."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Freeze, thaw and kill processes in real cgroups."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Kill processes in a real version 1 hierarchy, which has neither ``cgroup.kill`` nor ``cgroup.events``."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test ``NetlinkListener``, which cheaply detects changes of the kernel's IP addresses."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import threading

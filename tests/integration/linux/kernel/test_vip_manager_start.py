@@ -1,7 +1,5 @@
 """Test how a reversal to Patroni keeps the address on the loopback interface while vip-manager starts."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 

@@ -1,7 +1,5 @@
 """Test that throttling delays neither a failover, nor a different problem, nor an all-clear."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

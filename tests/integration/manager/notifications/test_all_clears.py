@@ -1,7 +1,5 @@
 """Require an all-clear for every reason that alerts, unless it describes a single occurrence."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.manager.notifications import manager_event_reasons

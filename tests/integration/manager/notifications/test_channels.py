@@ -1,7 +1,5 @@
 """Tests that each notification channel delivers to a real server, which the test runs on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

@@ -1,7 +1,5 @@
 """Tests that the dispatcher neither duplicates nor loses notifications, and that it sends heartbeats."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

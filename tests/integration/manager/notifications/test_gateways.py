@@ -1,7 +1,5 @@
 """Tests of the HTTP template and the command, against a gateway on loopback and real programs."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

@@ -1,7 +1,5 @@
 """Tests for the mail server that email contacts share, with a real SMTP receiver on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

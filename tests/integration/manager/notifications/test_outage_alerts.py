@@ -1,7 +1,5 @@
 """Tests that alerts follow the observed state and never present an outdated state as the current one."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test the alerts and the history of two servers, of which n2 fails while n1 reports what it observes."""
 
-from __future__ import annotations
-
 import re
 from copy import deepcopy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test the alerts and the history that result from the statuses and events of real clusters."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the notification settings service: contacts, secrets, rules and permission to create silences."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

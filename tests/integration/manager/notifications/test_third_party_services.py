@@ -1,7 +1,5 @@
 """Tests for the demands of particular chat, SMS and mail services. A server on loopback stands in for each."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Test that a subject tells what ``hasys status`` does, and that an all-clear means that the groups are redundant."""
 
-from __future__ import annotations
-
 from datetime import UTC
 from pathlib import Path
 

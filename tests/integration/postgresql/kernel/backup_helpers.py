@@ -1,7 +1,5 @@
 """A pgBackRest repository for the kernel tests, and a restore from it that uses nothing of hasys."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

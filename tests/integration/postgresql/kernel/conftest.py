@@ -3,8 +3,6 @@
 Each test starts with a primary, its synchronous standby and a third, asynchronous standby.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

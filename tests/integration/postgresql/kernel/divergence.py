@@ -1,7 +1,5 @@
 """Fail over and rejoin, so that the former primary has diverged."""
 
-from __future__ import annotations
-
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.integration.postgresql.kernel.environment import Environment, Node
 

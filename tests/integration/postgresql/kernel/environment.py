@@ -5,8 +5,6 @@ The store's replica record is kept in memory. Each node has Debian's layout in i
 kills a node's processes. With volatile disks, it also discards the unsynced writes to the data directory.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

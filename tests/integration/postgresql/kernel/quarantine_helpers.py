@@ -1,7 +1,5 @@
 """Helpers that read quarantined data as an administrator does."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -7,8 +7,6 @@ one rule of the design on purpose, and the run must detect that. With ``--mode m
 changing.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import signal

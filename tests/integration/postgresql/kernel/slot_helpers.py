@@ -1,7 +1,5 @@
 """Clusters, consumers and waits for the tests of replication slots."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

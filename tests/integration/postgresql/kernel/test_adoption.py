@@ -1,7 +1,5 @@
 """Test that hasys adopts an existing cluster without losing data or stopping a server that it does not manage."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import AsyncIterator

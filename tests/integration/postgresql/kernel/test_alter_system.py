@@ -1,7 +1,5 @@
 """Test that ``ALTER SYSTEM``, which overrides every configuration file, never disables protection permanently."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 

@@ -1,7 +1,5 @@
 """Test that the WAL archive has no gap after a former primary returns, or that the missing files are quarantined."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import AsyncIterator

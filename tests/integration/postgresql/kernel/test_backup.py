@@ -1,7 +1,5 @@
 """Test archiving and backups with pgBackRest by restoring from the repository after each kind of fault."""
 
-from __future__ import annotations
-
 import os
 import random
 import socket

@@ -1,7 +1,5 @@
 """Test backups to repositories that the user's own pgBackRest configuration defines, and the checks before a set-up."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Test that a plain base backup of a primary opens for writing, and that a former primary does not."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

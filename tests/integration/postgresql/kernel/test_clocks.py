@@ -3,8 +3,6 @@
 hasys does not read the wall clock, but PostgreSQL uses it to time out replication connections.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test invalid lines in postgresql.conf: the group continues as if the file were unchanged."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from functools import partial

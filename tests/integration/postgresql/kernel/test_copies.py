@@ -1,7 +1,5 @@
 """Test that a copy of a database, made with another tool, writes nothing to the stanza of its original."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Test a primary whose disk hangs or fills up: another replica takes over, and the old one rejoins later."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Test that running servers change hands between hasys and another manager without a restart."""
 
-from __future__ import annotations
-
 import pytest
 from anyio import to_thread
 

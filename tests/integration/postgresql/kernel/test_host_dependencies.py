@@ -1,7 +1,5 @@
 """Test nodes that lack something the database needs besides its data: a locale, a collation or an extension."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Test replicas whose data, WAL or socket directory is not where the name of the cluster suggests."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

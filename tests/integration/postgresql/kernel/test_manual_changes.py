@@ -1,7 +1,5 @@
 """Test that manual changes to a running database neither end the service nor lose an acknowledged commit."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Test that slots retain the WAL of an absent replica, and that they never fill the primary's disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.resources.postgresql import wal_retention

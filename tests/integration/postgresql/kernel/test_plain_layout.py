@@ -1,7 +1,5 @@
 """Test a layout with the configuration inside the data directory: each replica keeps the settings of its node."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.resources.postgresql.interfaces import ReplicaState

@@ -1,7 +1,5 @@
 """Test that a graceful stop of the primary waits for its poolers, and for no connection that arrives too late."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 

@@ -1,7 +1,5 @@
 """Test that a promoted or restarted primary has every acknowledged commit, starts promptly and gets a new timeline."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 

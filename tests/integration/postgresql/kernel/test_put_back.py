@@ -1,7 +1,5 @@
 """Test that a quarantined database replaces the present one, on real servers without a backup repository."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Test that a replica is rewound or cloned only after the data that its primary lacks has been quarantined."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from dataclasses import replace

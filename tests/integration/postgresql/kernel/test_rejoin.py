@@ -1,7 +1,5 @@
 """Test that a node that was down rejoins automatically, by streaming, by a rewind or by a new clone."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

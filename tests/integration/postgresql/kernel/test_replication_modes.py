@@ -1,7 +1,5 @@
 """Test failovers and changes of mode with a quorum of standbys and with asynchronous standbys."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import AsyncIterator
 

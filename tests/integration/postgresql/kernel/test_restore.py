@@ -1,7 +1,5 @@
 """Test point-in-time restores and replicas from backups on real servers, judged by the rows that a client reads."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Test that no acknowledged commit leaves the service when the disk of a node returns to a snapshot."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that the random faults are severe enough to find a lost commit when a rule of the design is violated."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Test that all servers follow the configuration of the primary, and that pending restarts can be applied."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that the user's replication slots survive switchovers and failovers, judged by what their consumers receive."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import anyio

@@ -1,7 +1,5 @@
 """Test logical slots with a quorum of standbys, with asynchronous standbys, and across a restore."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.postgresql_restore import RecoveryTarget

@@ -1,7 +1,5 @@
 """Test that Debian's tools cannot start a cluster until hasys and all of its processes have left the data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

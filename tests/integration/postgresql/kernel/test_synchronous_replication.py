@@ -1,7 +1,5 @@
 """Test that every replica that is eligible to take over has every acknowledged commit."""
 
-from __future__ import annotations
-
 import signal
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ The primary selects its synchronous standby from ``pg_stat_replication``, so it 
 has removed the marker. A power loss at that moment leaves the marker on a replica that was reported to be in sync.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

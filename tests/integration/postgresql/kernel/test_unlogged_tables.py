@@ -1,7 +1,5 @@
 """A planned move takes the unlogged tables along, or else the former primary quarantines them."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

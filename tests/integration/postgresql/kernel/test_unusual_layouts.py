@@ -1,7 +1,5 @@
 """Test that a former primary rejoins although its data directory has contents that make pg_rewind fail."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator
 

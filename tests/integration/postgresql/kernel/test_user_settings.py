@@ -1,7 +1,5 @@
 """Test that a database is as available and as protected under hasys as it is with the user's own settings alone."""
 
-from __future__ import annotations
-
 import dataclasses
 import os
 from collections.abc import AsyncIterator

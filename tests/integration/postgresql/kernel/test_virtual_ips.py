@@ -1,7 +1,5 @@
 """Test the warning about a virtual IP on which a server does not listen."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Test that real agent and guard processes agree on every step, with a real API and a store that grants leases."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

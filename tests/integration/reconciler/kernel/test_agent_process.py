@@ -1,7 +1,5 @@
 """Test the agent process with a real API and a fake guard: its actions, its speed and the effect of its death."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

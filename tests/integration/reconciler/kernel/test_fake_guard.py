@@ -1,7 +1,5 @@
 """Test the fake guard that the agent's tests use."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Test how the agent executes ``hasys run``, with real processes (B11)."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path

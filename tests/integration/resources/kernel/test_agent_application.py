@@ -1,7 +1,5 @@
 """Test the Application resource on a real kernel: processes, cgroups and adoption by a new agent (B5)."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

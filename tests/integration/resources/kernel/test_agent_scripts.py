@@ -1,7 +1,5 @@
 """Test daemonizing programs that are controlled by start, stop and status scripts, on a real kernel (B5)."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

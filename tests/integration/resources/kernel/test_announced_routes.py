@@ -1,7 +1,5 @@
 """Test on a real kernel that the route of a BGP address never outlives a fence or a removal of the address."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 from collections.abc import AsyncIterator, Iterator

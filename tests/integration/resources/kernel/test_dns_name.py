@@ -1,7 +1,5 @@
 """Test against a real BIND that a DNS name points to the group's current node and never to a former one (A29)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

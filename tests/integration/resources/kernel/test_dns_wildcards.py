@@ -1,7 +1,5 @@
 """Test that a name can be written in a zone with wildcards, and that records of other owners stay protected."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Test that a process stuck in the kernel on an unresponsive disk does not block its group."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Test with real packets that held connections wait, and that all other traffic of a held address passes."""
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

@@ -1,7 +1,5 @@
 """Test that a user's program on a mount that hangs does not stop the event loop which starts it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test the files of scheduled jobs with real dpkg, on a full disk, and with a process that dies at any step."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

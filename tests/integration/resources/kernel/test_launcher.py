@@ -1,7 +1,5 @@
 """Test the time between the start of a program and the moment at which its launcher has joined the cgroup."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """Test the driver of OcfResource on a real kernel, with an agent that the test scripts."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

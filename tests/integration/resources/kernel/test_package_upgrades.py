@@ -1,7 +1,5 @@
 """Upgrade a package that migrates its data, with the real apt and dpkg, the package hook and the package job."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

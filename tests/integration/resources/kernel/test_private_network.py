@@ -1,7 +1,5 @@
 """Test that the code under test cannot reach the host's network from a worker thread."""
 
-from __future__ import annotations
-
 import os
 
 import anyio

@@ -3,8 +3,6 @@
 The store is in memory, and each test assigns the group itself.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Test that an Application is frozen for a backup on either node, and that it is thawed whatever happens."""
 
-from __future__ import annotations
-
 import os
 import socket
 import tempfile

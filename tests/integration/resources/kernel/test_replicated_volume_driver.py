@@ -1,7 +1,5 @@
 """Test ReplicatedVolume on a real kernel and file system, with a fake DRBD whose device is a loop device (B2)."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

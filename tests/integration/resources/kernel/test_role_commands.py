@@ -1,7 +1,5 @@
 """Test Commands with ``standby``, and tracking checks, with real processes and cgroups."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Take over with the RPM files that the Active has kept, with the real dnf and rpm, the hook and the package job."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -3,8 +3,6 @@
 SystemdUnit is tested against both a fake ``systemctl`` and a real systemd.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Test SharedDisk on a real kernel: a loop device, real processes that use the mount, and the guard's unmount."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

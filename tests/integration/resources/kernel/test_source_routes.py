@@ -1,7 +1,5 @@
 """Test on a real kernel that a node keeps its own routes when the virtual IP that is their source is removed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Test that a spare directory worker does nothing until it is activated, and never outlives its use."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Test the listing and tickling of TCP connections on real kernels, between lab machines that run no hasys."""
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

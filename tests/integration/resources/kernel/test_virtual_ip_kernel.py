@@ -1,7 +1,5 @@
 """Test VirtualIP on a real kernel, in a private network namespace with a listener at the far end of eth0 (B1)."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """A member whose certificate has expired."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta

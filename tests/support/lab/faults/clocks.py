@@ -3,8 +3,6 @@
 Only the wall clock is affected; monotonic time remains the kernel's. In a VM, a test could set the clock directly.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

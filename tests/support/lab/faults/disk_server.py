@@ -4,8 +4,6 @@ Standard input carries :data:`SPEED` records. The server exits when it is closed
 A throttle on the loop device would outlive the test, and slow down the next user of that device.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import select

@@ -1,7 +1,5 @@
 """Disks that are full, out of inodes, failing, read-only, slow or hung."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A lab whose machines have disks with an adjustable speed and few inodes, and a clock that can stay wrong."""
 
-from __future__ import annotations
-
 import ctypes
 import subprocess
 import sys

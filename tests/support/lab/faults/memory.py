@@ -1,7 +1,5 @@
 """Memory pressure on one machine, within a cgroup of the memory controller of cgroup v1."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Networks that lose some packets, or the large ones, and a switch without power."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager

@@ -1,7 +1,5 @@
 """Processes that hang or fail at each start, and machines that stand still or stay off."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Builders for the cluster events and incidents that the notification tests use."""
 
-from __future__ import annotations
-
 import itertools
 
 from hasys.manager.notifications.incidents import IncidentAggregator

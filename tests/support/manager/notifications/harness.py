@@ -1,7 +1,5 @@
 """A harness that runs the notification dispatcher in virtual time, with scripted statuses and a recording sender."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """A mail server's handler for the tests of notifications."""
 
-from __future__ import annotations
-
 from email import message_from_bytes
 from email.message import EmailMessage
 from email.policy import default

@@ -3,8 +3,6 @@
 Run ``python -m tests.support.manager.notifications.recorder LAYOUT`` as root, with one of ``LAYOUTS``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Replay the recording of a real cluster through a manager's alerts and history, in virtual time."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import math

@@ -1,7 +1,5 @@
 """Test the sequence numbers of the change stream."""
 
-from __future__ import annotations
-
 import random
 from stat import S_IFREG
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Test that the depth of a directory tree is limited neither by Python's call stack nor by the size of a frame."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from hasys.directories.protocol.change_stream import ChangeStream

@@ -1,7 +1,5 @@
 """Test that the cost of logging a range does not grow with its length."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.directories.protocol import intent_cache

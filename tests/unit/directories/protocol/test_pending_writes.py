@@ -1,7 +1,5 @@
 """Test the replies and the timeouts of fsyncs, and of changes that are answered early."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

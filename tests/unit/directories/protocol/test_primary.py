@@ -1,7 +1,5 @@
 """Test a primary that has no peers."""
 
-from __future__ import annotations
-
 import os
 import random
 from typing import Any

@@ -1,7 +1,5 @@
 """Test a receiver in isolation with its own disk."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Test the sender and the receiver of a resync, each in isolation with its own disk."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from stat import S_IFDIR, S_IFREG

@@ -1,7 +1,5 @@
 """Test that every message survives encoding and decoding, and that untrusted bytes do no harm."""
 
-from __future__ import annotations
-
 import random
 from struct import pack_into
 

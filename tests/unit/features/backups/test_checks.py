@@ -1,7 +1,5 @@
 """Test what the doctor says about a bucket whose key may delete only some objects."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 

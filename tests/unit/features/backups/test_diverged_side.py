@@ -1,7 +1,5 @@
 """Test which quarantine entries ``hasys data quarantine resolve --keep quarantined`` puts back."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

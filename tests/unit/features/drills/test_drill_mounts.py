@@ -1,7 +1,5 @@
 """Tests for the file systems that are visible in a drill."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.features.drills.sandbox.sandbox import select_mount_points

@@ -1,7 +1,5 @@
 """Tests for when a scheduled drill runs, and on which node."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests for how an agent runs drills: cleanup after a previous agent, interruptions and timeouts."""
 
-from __future__ import annotations
-
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock

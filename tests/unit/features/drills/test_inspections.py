@@ -1,7 +1,5 @@
 """Tests for the drills that have a chosen time or keep their sandbox: their commands, lifetime and reports."""
 
-from __future__ import annotations
-
 import os
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests for when a Standby proves a group by itself."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import anyio

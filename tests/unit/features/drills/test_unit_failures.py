@@ -1,7 +1,5 @@
 """Test how a drill explains a unit that has failed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test how block devices are identified and checked for use, on a fake ``/sys``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

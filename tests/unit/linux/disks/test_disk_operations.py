@@ -1,7 +1,5 @@
 """Test when a disk counts as in use, including when its device cannot be queried."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Test the escalating steps that release a disk, with fake disk operations."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from hasys.linux.disks.forced_unmount import FENCE, KILL, UNMOUNT_ONLY, ReleasePolicy, ReleaseResult, release

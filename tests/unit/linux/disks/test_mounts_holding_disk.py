@@ -1,7 +1,5 @@
 """Test which mounts keep a disk in use, as determined from the mount table alone."""
 
-from __future__ import annotations
-
 from hasys.linux.disks.mounts_holding_disk import find_related_mounts, layers
 from hasys.model.mount_table import parse_mountinfo
 

@@ -1,7 +1,5 @@
 """Test how the holders of a disk that are not processes are found in the kernel's tables."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

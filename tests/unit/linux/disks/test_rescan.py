@@ -1,7 +1,5 @@
 """Test how the kernel is made to reread the size of a disk, depending on the type of the disk."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the protocol of reservations on a fake LUN, with pauses before every command."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Test that a notification rule follows a business group whose groups get other labels."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.manager.notifications.business_group_references import follow_labels

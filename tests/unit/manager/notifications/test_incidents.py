@@ -1,7 +1,5 @@
 """Tests for the aggregation of related events into one incident, and for when an incident is due."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.manager.notifications import manager_event_reasons

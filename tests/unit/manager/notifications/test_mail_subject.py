@@ -1,7 +1,5 @@
 """Tests that a mail client shows the subject as it was written."""
 
-from __future__ import annotations
-
 import email
 import email.policy
 

@@ -1,7 +1,5 @@
 """Tests that messages give the cause, advice and event timeline, whatever text the events contain."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

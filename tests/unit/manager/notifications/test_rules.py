@@ -1,7 +1,5 @@
 """Tests for the notification rules and silences that decide which contacts are notified, and when."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.manager.notifications.rules import check_rule, is_rule_active, is_silenced, rule_matches, select_contacts

@@ -1,7 +1,5 @@
 """Tests for the finding of ``hasys doctor`` about the servers that have the CA key."""
 
-from __future__ import annotations
-
 from hasys.config import Member
 from hasys.node.certificates.ca_distribution import CaSurvey
 from hasys.node.doctor.ca_key import evaluate_survey

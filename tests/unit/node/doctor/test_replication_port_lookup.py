@@ -1,7 +1,5 @@
 """Tests that the doctor finds the firewall ports that replicated databases and volumes need."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

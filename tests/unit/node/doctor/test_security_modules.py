@@ -1,7 +1,5 @@
 """The doctor's checks of SELinux and AppArmor."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

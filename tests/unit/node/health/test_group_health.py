@@ -1,7 +1,5 @@
 """Test which nodes the health endpoint reports to a load balancer as serving a group."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.node.health.group_health import GroupPermitStatus, unhealthy_reason

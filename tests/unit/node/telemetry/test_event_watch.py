@@ -3,8 +3,6 @@
 Only new events are counted, and each move is exported once, after its late reports have arrived.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from unittest.mock import AsyncMock

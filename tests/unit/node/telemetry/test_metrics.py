@@ -1,7 +1,5 @@
 """Test the table of metrics: its names, the values read from a status, and the dashboard and alerts that use it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

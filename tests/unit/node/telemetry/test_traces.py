@@ -1,7 +1,5 @@
 """Test the trace of a failover: every exporter derives the same IDs, and spans lie within their parents."""
 
-from __future__ import annotations
-
 from hasys.api.schema.failover_timeline import build_timelines
 from hasys.node.telemetry.traces import build_move_spans, build_reconcile_spans, span_id, trace_id
 from tests.support.api.failover_events import event, failover_timeline, lost_node_events

@@ -1,7 +1,5 @@
 """Tests that the rules of PgBouncer never admit a client that pg_hba.conf rejects."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.resources.pooler.access_rules import Role, Rule, find_rule_for_pooler, render_rules, render_users

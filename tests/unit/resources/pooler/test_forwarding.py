@@ -1,7 +1,5 @@
 """Tests that a pooler forwards only to the recorded primary, and resumes whenever that primary can serve."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Test that a replica that has booted is compared with every reachable one, and that the newer one wins."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from unittest.mock import AsyncMock, Mock
 

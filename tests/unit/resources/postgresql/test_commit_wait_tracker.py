@@ -1,7 +1,5 @@
 """Tests for deciding from snapshots of the primary whether commits wait long enough to count as downtime."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the parsing, merging and encryption of shared PostgreSQL configuration files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a clone removes nothing until there is enough free space, and only the replica's own files."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from types import SimpleNamespace

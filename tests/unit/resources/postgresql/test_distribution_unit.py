@@ -1,7 +1,5 @@
 """Test how the systemd units of PostgreSQL servers are recognized, disabled and restored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that a fast shutdown waits for the checkpoint and its replication, and only briefly for anything else."""
 
-from __future__ import annotations
-
 from hasys.resources.postgresql.fast_shutdown_blockers import ARCHIVER_TIMEOUT_SECONDS, ShutdownTracker
 
 REPLICA = {1: "postgres: 15/main: walsender hasys 192.0.2.2(4000) streaming 0/3000060"}

@@ -1,7 +1,5 @@
 """Test the copies of the configuration that a reversal makes before Patroni overwrites it."""
 
-from __future__ import annotations
-
 import getpass
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Test the value of ``synchronous_standby_names`` that keeps commits synchronous during a handover."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.database_replica_record import StandbySet

@@ -1,7 +1,5 @@
 """Test how a major upgrade derives the new instance from the old one, and how it explains obstacles."""
 
-from __future__ import annotations
-
 import getpass
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the persistent file carries over only the settings that it really had."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

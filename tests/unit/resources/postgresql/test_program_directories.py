@@ -1,7 +1,5 @@
 """Test the search for the programs of a PostgreSQL version."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test what a replica waits for before it is promoted, and before it acknowledges a commit."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import anyio

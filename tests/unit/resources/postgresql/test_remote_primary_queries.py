@@ -1,7 +1,5 @@
 """Tests for interpreting the state that an upstream server reports."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the choice of the timeline, the WAL segments and the backup for a restore."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime
 

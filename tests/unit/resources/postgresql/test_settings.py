@@ -1,7 +1,5 @@
 """Tests that hasys's PostgreSQL settings override the user's files, and that uninstalling removes them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

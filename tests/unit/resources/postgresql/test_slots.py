@@ -1,7 +1,5 @@
 """Test the decisions about replication slots, and the formats in which they are stored."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Test the comparison of PostgreSQL's shared memory with that of the machine."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.linux import procfs

@@ -1,7 +1,5 @@
 """Tests that the WAL retention settings fit the file system that holds ``pg_wal``."""
 
-from __future__ import annotations
-
 import shutil
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Test the dialing end of a peer connection: its buffer limits, and how it treats data from the peer."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Test the log directory on a full disk."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

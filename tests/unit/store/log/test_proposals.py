@@ -1,7 +1,5 @@
 """Test when the proposals of concurrent callers are submitted to the log as one batch."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -3,8 +3,6 @@
 It reports only paths that have been down for a while, and only for members that it still reaches on another path.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any, cast

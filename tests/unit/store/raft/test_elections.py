@@ -1,7 +1,5 @@
 """Test election timers, pre-votes, the conditions for granting a vote, and the data that a vote carries."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.store.raft.elections import Elections

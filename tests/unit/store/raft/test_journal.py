@@ -3,8 +3,6 @@
 A torn write at the end of the journal does not count as damage.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 A member never continues with less data, or other data, than it has acknowledged as durable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

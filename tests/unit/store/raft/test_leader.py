@@ -1,7 +1,5 @@
 """Test the components of a leader: reads, leadership proof by heartbeats, replication and leadership transfer."""
 
-from __future__ import annotations
-
 from hasys.store.raft.leader import Heartbeats, LeadershipTransfer, LogReplicator, ReadQueue
 from hasys.store.raft.log import ENTRY_COMMAND
 from hasys.store.raft.progress import ProgressTracker

@@ -1,7 +1,5 @@
 """Test which of a leader's entries a follower accepts, and the index from which it asks for a retry."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.config import Member

@@ -1,7 +1,5 @@
 """Test when the leader may send the next append request to a follower."""
 
-from __future__ import annotations
-
 from hasys.store.raft.progress import BATCH_BYTES, PIPELINE_DEPTH, FollowerProgress
 
 

@@ -1,7 +1,5 @@
 """Test the log entries and the apply loop of PySyncObj. Its vote rule is covered by the election tests."""
 
-from __future__ import annotations
-
 from hasys.store.interfaces import ApplyResult
 from hasys.store.raft.journal import open_journal
 from hasys.store.raft.log import ProposalFailure

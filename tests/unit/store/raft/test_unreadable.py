@@ -3,8 +3,6 @@
 The follower changes nothing, reports the problem, and accepts the data once it can decode it.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.model.timing import PROFILES

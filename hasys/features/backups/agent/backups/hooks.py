@@ -1,7 +1,5 @@
 """What other features add to the backups of a group. Each function gets the agent and the name of the group."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Take a snapshot of a group on this node: collect its metadata, clone its directories, survey them, and upload."""
 
-from __future__ import annotations
-
 import copy
 import logging
 import time

@@ -1,7 +1,5 @@
 """The key of the backup service, and what the schedule of a group needs from its node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Have a process of its own update the recovery kit of a group (:mod:`hasys.features.backups.steps.kit`)."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from pathlib import Path

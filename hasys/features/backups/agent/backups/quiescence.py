@@ -1,7 +1,5 @@
 """Freeze the applications of a group for the moment of its clone. A failure makes the backup crash-consistent."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 

@@ -4,8 +4,6 @@ The snapshots in the repository are the only state that the schedule needs. It t
 on another node, and if two nodes act at once, the result is merely one snapshot too many.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -3,8 +3,6 @@
 This must not wait until a backup is due here, because by then the other nodes may be gone.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 

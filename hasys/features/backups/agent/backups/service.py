@@ -1,7 +1,5 @@
 """Run one schedule for each group of this node that has backups, and serve the requests for them."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """What the requests and the gate of one group's restores share: records, copies, and the reported status."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple

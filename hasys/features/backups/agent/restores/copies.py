@@ -1,7 +1,5 @@
 """Fetch, keep and install copies of a group's directories. Other processes do the work, and cancellation kills them."""
 
-from __future__ import annotations
-
 import math
 import os
 import sys

@@ -1,7 +1,5 @@
 """Carry out a restore between the mount of a group's directories and the start of its service."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

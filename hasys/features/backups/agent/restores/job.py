@@ -1,7 +1,5 @@
 """Work that outlasts the request or the driver that has started it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Generic, TypeVar

@@ -1,7 +1,5 @@
 """Answer the steps of ``hasys data restore``, and clean up after restores that were left unfinished."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Restore this node's settings and programs when its replica has the data that belongs to them, and not before."""
 
-from __future__ import annotations
-
 import math
 import sys
 import time

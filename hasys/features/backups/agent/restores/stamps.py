@@ -1,7 +1,5 @@
 """Keep a service from starting on a replica that has received only the files or only the database of a restore."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from hashlib import sha256
@@ -70,7 +68,7 @@ class Stamps:
     async def _read(self, database: ManagedReplica) -> tuple[DatabaseStamp, int]:
         try:
             return await (await database.get_replica()).restorer.read_stamp()
-        except (HasysError, OSError):  # Such a database does not start, and its own error says why.
+        except HasysError, OSError:  # Such a database does not start, and its own error says why.
             return DatabaseStamp(), 0
 
     def _list_databases(self) -> Iterator[ManagedReplica]:

@@ -1,7 +1,5 @@
 """Give the other servers of a new cluster the access to the repository that this one has."""
 
-from __future__ import annotations
-
 from hasys.api.client import Client
 from hasys.api.schema.node_steps import backup_setup_steps as steps
 from hasys.api.schema.node_steps import backup_steps

@@ -1,7 +1,5 @@
 """Rewrite the objects of a lost cluster for the nodes and networks of a new one. The module does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Restore the PostgreSQL databases of a lost group with pgBackRest, and resume their backups."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Carry out a confirmed plan. After an interruption, the same command continues (:mod:`.stages`)."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Find out whether a server of the cluster that made a backup is still running."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

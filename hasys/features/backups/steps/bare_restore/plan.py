@@ -1,7 +1,5 @@
 """Plan the return of lost groups, and find what would prevent it. Nothing is changed."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Prepare servers for a group as ``hasys protect`` prepares a Standby, but from a kit that this node offers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Sequence

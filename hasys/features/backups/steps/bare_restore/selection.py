@@ -1,7 +1,5 @@
 """Choose the snapshots from which lost groups come back. The module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from hasys.model.coded_messages import msg

@@ -1,7 +1,5 @@
 """Find the snapshot and the kit of each group that a restore must bring back."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ incomplete data, and no address at which a client could reach it. One atomic req
 label, so a repeated command never restores over data that the service has written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from hasys.api.schema.post_apply_state_checks import RESTORE_STAGE_LABEL

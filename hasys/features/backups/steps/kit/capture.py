@@ -1,7 +1,5 @@
 """Bring the kit of a group up to date. The agent runs this module as a program before each backup."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

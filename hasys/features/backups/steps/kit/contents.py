@@ -3,8 +3,6 @@
 Each is written only when its original has changed, so that restic does not read it again.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -4,8 +4,6 @@ A kit usually comes from a Standby, whose files can be older than the Active's. 
 reason to replace a file; it must also have been changed after the kit was made.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Fetch the kit of a snapshot from its repository."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

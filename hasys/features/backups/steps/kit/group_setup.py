@@ -1,7 +1,5 @@
 """Describe and install what a group needs besides its blueprint: its jobs, its keys and PostgreSQL's settings."""
 
-from __future__ import annotations
-
 import glob
 import grp
 import os

@@ -1,7 +1,5 @@
 """Dispatch the steps that use a recovery kit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any

@@ -1,7 +1,5 @@
 """The files of a recovery kit. Backups keep them for years, so their names and fields must not change."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Find the files outside /etc that are no longer as their package has installed them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator
 from functools import cache

@@ -1,7 +1,5 @@
 """Find the objects and paths of a group, and the other groups without which it does not work."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import group_of, resource_kind, unwrap_resource
 from hasys.api.schema.linked_units import get_linked_units
 from hasys.v1 import objects_pb2 as pb

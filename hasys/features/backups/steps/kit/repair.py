@@ -1,7 +1,5 @@
 """Bring back a group's settings and program files on this node. The data of the group is not touched."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Carry out the steps that restore software and settings from a kit."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Read the cluster's objects on a node, with or without a leader."""
 
-from __future__ import annotations
-
 from hasys.api.schema.kinds import MEMBER_KINDS, metadata, ref_of
 from hasys.config import NodeConfig
 from hasys.features.protect.steps.preparation.channel import connect

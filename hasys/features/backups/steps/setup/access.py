@@ -1,7 +1,5 @@
 """Find the secrets that open a repository. Only those are stored, so a mistyped passphrase leaves nothing behind."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence

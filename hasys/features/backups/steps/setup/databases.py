@@ -1,7 +1,5 @@
 """Give pgBackRest a place in a group's repository."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import pwd

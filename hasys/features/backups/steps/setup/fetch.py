@@ -3,8 +3,6 @@
 The arguments are node.yaml and the name of the group.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

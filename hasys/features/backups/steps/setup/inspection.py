@@ -1,7 +1,5 @@
 """Find what this node lacks for the backups of a group."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections import defaultdict

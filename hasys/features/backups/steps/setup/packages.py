@@ -1,7 +1,5 @@
 """Install the programs that backups need. As a program, this module is the job that does so."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Sequence

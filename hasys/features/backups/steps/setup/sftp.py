@@ -1,7 +1,5 @@
 """The keys with which the nodes and an SFTP server recognize each other."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

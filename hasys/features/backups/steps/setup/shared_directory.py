@@ -1,7 +1,5 @@
 """Prove that the nodes share a directory. A repository's ID cannot, because a copy has the same one."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Pair each step of the setup with its function."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from hasys.api.schema.node_steps import backup_setup_steps as steps

@@ -1,7 +1,5 @@
 """Give nodes the programs and the secrets for a backup repository."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 

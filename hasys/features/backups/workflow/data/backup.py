@@ -1,7 +1,5 @@
 """Back up all data of a group now."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, TypeVar

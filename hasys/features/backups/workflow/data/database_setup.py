@@ -1,7 +1,5 @@
 """Let the pgBackRest backups of a group's databases follow the group's backup settings."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Find a group with its data, and the nodes that can reach its backups."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Read the backups in a repository through any node that can reach it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Read the files of ``--passphrase-file`` and ``--secret-file``. No error quotes their content."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import secrets

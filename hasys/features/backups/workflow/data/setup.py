@@ -1,7 +1,5 @@
 """Turn the backups of a group on and off. Every step can be repeated, and the group's spec is written last."""
 
-from __future__ import annotations
-
 import math
 import secrets
 import shlex

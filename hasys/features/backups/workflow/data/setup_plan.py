@@ -1,7 +1,5 @@
 """Check new backup settings of a group, and say what they would do. Nothing is changed."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Match the diverged writes in a group's status to the quarantine entries that can put them back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Restore a group in place: prepare one node, stop the group, and start it there. The agent does the rest."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Callable

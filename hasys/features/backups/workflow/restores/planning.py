@@ -1,7 +1,5 @@
 """Choose what ``hasys data restore`` restores, and on which node. Nothing here changes anything."""
 
-from __future__ import annotations
-
 import secrets
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Plan the return of quarantined data into service. The entries take the place of a backup in an ordinary restore."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

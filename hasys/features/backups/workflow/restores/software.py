@@ -1,7 +1,5 @@
 """Bring back a group's settings and program files on its nodes, as part of a restore in place."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ notify scripts each time. It is therefore killed instead of stopped, and a rever
 :mod:`handover configuration <hasys.features.migration.adoption.keepalived.handover_config>`.
 """
 
-from __future__ import annotations
-
 from hasys.api.schema.adoption_records import Step
 from hasys.features.migration.adoption import units
 from hasys.features.migration.adoption.keepalived import daemon, planning

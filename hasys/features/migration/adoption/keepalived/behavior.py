@@ -1,7 +1,5 @@
 """Compare what keepalived does for a group on each node. A group of hasys is the same on all of them."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping

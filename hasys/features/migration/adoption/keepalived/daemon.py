@@ -1,7 +1,5 @@
 """Stop and start the keepalived daemon without an effect on its addresses. Every function can be repeated."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -5,8 +5,6 @@ routes and the instances that other nodes hold. keepalived can then become MASTE
 When it reloads the user's configuration, it stays MASTER, finds the addresses present, and runs no script.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection, Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Find and read the configuration that keepalived uses on this node."""
 
-from __future__ import annotations
-
 import argparse
 import ipaddress
 import os

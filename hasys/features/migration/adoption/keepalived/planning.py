@@ -1,7 +1,5 @@
 """Build the plan of an adoption from the running keepalived of every node."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import zlib

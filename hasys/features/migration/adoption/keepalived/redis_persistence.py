@@ -4,8 +4,6 @@ When a MASTER is lost, keepalived always promotes a BACKUP. hasys cannot without
 and the replica then copies whatever the MASTER has after its restart.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

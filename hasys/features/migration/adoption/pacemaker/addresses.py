@@ -1,7 +1,5 @@
 """Find the prefix length and the interfaces that an address agent chooses if its parameters name none."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Read Pacemaker's cluster information base (CIB), the output of crm_mon and transition graphs. There is no I/O."""
 
-from __future__ import annotations
-
 import copy
 import hashlib
 import xml.etree.ElementTree as ElementTree

@@ -1,7 +1,5 @@
 """Read a running Pacemaker cluster, and plan its adoption."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The reasons why a Pacemaker cluster cannot be taken over in place. There is no I/O."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """What the steps of an adoption need to know about the Pacemaker cluster that was inspected."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields

@@ -8,8 +8,6 @@ on that node makes the cluster start the node's resources elsewhere.
 The mode is set together with a marker. hasys ends only a maintenance mode that has the marker, and never the user's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The methods block, and raise ``Refused`` on failure.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Read a running Patroni cluster and build the plan of its adoption. Nothing is changed."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections.abc import Iterator, Mapping, Sequence

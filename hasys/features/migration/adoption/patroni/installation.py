@@ -1,7 +1,5 @@
 """Read how Patroni is installed on this node, from its systemd unit. The functions block, and raise ``Refused``."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Examine the server of a Patroni member for an import, in the way that the agent will when it starts that server."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

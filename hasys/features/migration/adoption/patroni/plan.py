@@ -1,7 +1,5 @@
 """Decide whether a Patroni cluster can be adopted, and what that changes. The module does no I/O."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

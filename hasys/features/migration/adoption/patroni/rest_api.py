@@ -1,7 +1,5 @@
 """A client for the REST API of Patroni. Its methods block, and raise ``Refused``."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

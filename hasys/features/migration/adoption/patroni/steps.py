@@ -1,7 +1,5 @@
 """The steps that pause, stop, start and resume Patroni on one node without touching PostgreSQL."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace

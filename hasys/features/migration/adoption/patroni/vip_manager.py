@@ -3,8 +3,6 @@
 The functions block, and raise ``Refused``.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Mapping

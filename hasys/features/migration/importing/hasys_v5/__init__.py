@@ -3,8 +3,6 @@
 The file holds settings as shell variables. HA_SYS configures virtual addresses and programs elsewhere.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The three scripts that HA_SYS knows by name, and that its users fill in."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum

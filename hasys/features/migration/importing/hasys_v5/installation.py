@@ -4,8 +4,6 @@ HA_SYS does not document the files in which it stores the steps of a group. Scri
 names and their commands, and the result states the role that was assumed for every file. Nothing is executed.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

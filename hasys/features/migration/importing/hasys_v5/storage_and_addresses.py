@@ -1,7 +1,5 @@
 """Recognize the shell commands that add an address, promote a DRBD volume or mount a disk."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from itertools import pairwise

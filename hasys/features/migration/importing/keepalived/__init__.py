@@ -1,7 +1,5 @@
 """Import ``keepalived.conf``. VRRP instances become groups with their addresses, scripts and monitors."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

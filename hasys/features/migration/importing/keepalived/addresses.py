@@ -1,7 +1,5 @@
 """Translate the virtual addresses, routes and rules of a VRRP instance."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Sequence
 

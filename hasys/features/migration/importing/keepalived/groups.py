@@ -1,7 +1,5 @@
 """Translate VRRP instances into groups. The instances of a sync group become a single group."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches

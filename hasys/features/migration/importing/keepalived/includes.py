@@ -1,7 +1,5 @@
 """Find and read the files that the ``include`` lines of a ``keepalived.conf`` name."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -1,7 +1,5 @@
 """Translate notify scripts into Commands that have a script for each of the states MASTER, BACKUP and FAULT."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hasys.features.migration.importing.keepalived import script_setting_parser

@@ -1,7 +1,5 @@
 """Parse the preprocessed lines of a ``keepalived.conf`` into a tree of settings."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The rules are those of keepalived.conf(5), "Conditional configuration" and "Para
 executed. Included files are read only if the caller provides a reader, and are reported otherwise.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Translate VRRP priorities and preemption into node priorities and failback."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any

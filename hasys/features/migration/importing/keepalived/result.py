@@ -1,7 +1,5 @@
 """The result of a keepalived import, with the reasons why it must not be used."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 

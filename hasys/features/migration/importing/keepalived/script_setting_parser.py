@@ -1,7 +1,5 @@
 """Parse a script setting of ``keepalived.conf``: the command, quoted if it has arguments, then a user and a group."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Track which settings the importer has used. All others are reported at the end, so no line is silently dropped."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterator, Sequence

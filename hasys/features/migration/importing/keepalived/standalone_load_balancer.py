@@ -1,7 +1,5 @@
 """Import a load balancer that has no VRRP instance, whose addresses were in the hosts' own network configuration."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

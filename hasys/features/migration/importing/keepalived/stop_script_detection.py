@@ -1,7 +1,5 @@
 """Detect scripts that stop keepalived or look for it, which no longer runs after a migration, or replicate Redis."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -62,7 +60,7 @@ def read_script_file(path: str) -> str | None:
             return None
         with Path(path).open("rb") as file:
             data = file.read(MAX_INPUT_CHARS)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return "" if b"\0" in data else data.decode("utf-8", "replace")
 

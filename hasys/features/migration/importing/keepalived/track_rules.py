@@ -1,7 +1,5 @@
 """Translate the ``track_*`` blocks of an instance into monitors that move the group away from a failing node."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import TypeAlias

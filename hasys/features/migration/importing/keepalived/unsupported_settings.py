@@ -1,7 +1,5 @@
 """Explain why a keepalived setting is not translated and what replaces it. Names follow keepalived.conf(5)."""
 
-from __future__ import annotations
-
 import re
 from difflib import get_close_matches
 

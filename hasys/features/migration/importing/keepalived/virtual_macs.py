@@ -1,7 +1,5 @@
 """Translate ``use_vmac``, so that neighbors keep the MAC address that they have cached for a virtual IP."""
 
-from __future__ import annotations
-
 import re
 
 from hasys.features.migration.importing.keepalived.parser import ConfigEntry

@@ -1,7 +1,5 @@
 """Translate virtual servers into load balancers, each of which starts before the virtual IP that it serves."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping, Sequence

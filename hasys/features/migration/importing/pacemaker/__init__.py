@@ -5,8 +5,6 @@ Each primitive is translated (``members``, ``resources``, ``location``), the con
 (``plan``, ``groups``), and whatever is left is reported (``leftovers``). See docs/reference/pacemaker.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hasys.features.migration.importing.pacemaker.agent_source import (

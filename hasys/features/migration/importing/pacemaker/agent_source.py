@@ -3,8 +3,6 @@
 Pacemaker passes any parameter, so old configurations keep misspelled and obsolete ones, which hasys would refuse.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ A statement that cannot be parsed becomes an element ``unreadable``. Its words m
 and its id are ever shown.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
@@ -57,7 +55,7 @@ def parse_crm(text: str) -> Element:
                 raise _InvalidStatement
             else:
                 statements.add(words)
-        except (_InvalidStatement, Refused):
+        except _InvalidStatement, Refused:
             keyword = words[0].text if words[0].text in KEYWORDS else ""
             names = [name for word in words[bool(keyword) :] for name in re.findall(r"[\w.-]+", word.text)]
             configuration.add("unreadable", words[0].line, {"keyword": keyword, "names": " ".join(names)})

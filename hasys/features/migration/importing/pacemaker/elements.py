@@ -1,7 +1,5 @@
 """The element tree of a CIB, with line numbers. Both syntaxes are parsed into this tree."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Translate stonith resources and the fencing topology into one Fencing for each node."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Write the objects of the planned groups."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Read the OCF agents of this machine. The package does not import this module, so that it also loads on Windows."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """Report the properties, defaults and attributes that no manifest reflects."""
 
-from __future__ import annotations
-
 from hasys.features.migration.importing.pacemaker.model import Configuration, Settings
 from hasys.features.migration.importing.pacemaker.reader import no_equivalent
 from hasys.features.migration.importing.pacemaker.report import PacemakerImport, Severity

@@ -1,7 +1,5 @@
 """Evaluate location constraints into a score for each node, and into monitors for rules that test a node's health."""
 
-from __future__ import annotations
-
 import ipaddress
 import operator
 import re

@@ -1,7 +1,5 @@
 """Decide for each primitive whether it can be imported, and how it runs: once, promoted, or on every node."""
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass
 

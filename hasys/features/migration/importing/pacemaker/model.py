@@ -1,7 +1,5 @@
 """The model of a Pacemaker configuration, with templates, tags, references and resource sets resolved."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Determine the nodes of the cluster, and their names in hasys."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ A primitive that cannot be imported takes with it everything that must not run w
 remaining ones may then prove impossible, so the plan is built again until nothing more is removed.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Build the model from the elements of a CIB, and report the elements that have no place in it."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterable, Iterator
@@ -75,7 +73,7 @@ def matches_pattern(pattern: str, name: str) -> bool | None:
         return None
     try:
         return re.search(pattern, name[:128]) is not None
-    except (re.error, OverflowError, RecursionError):
+    except re.error, OverflowError, RecursionError:
         return None
 
 

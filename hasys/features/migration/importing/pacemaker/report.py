@@ -1,7 +1,5 @@
 """The result of importing a Pacemaker configuration."""
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Translate one primitive into the kind and the spec of a resource."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from dataclasses import dataclass, field

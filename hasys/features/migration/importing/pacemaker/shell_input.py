@@ -3,8 +3,6 @@
 Nothing is run or expanded. A script is refused if only running it would tell which configuration it leaves.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterator

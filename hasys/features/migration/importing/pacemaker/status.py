@@ -1,7 +1,5 @@
 """Read the status section of a CIB: which nodes are online, and where each resource runs."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 

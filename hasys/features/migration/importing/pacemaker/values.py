@@ -1,7 +1,5 @@
 """Parse Pacemaker's scores, booleans, durations and roles."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable

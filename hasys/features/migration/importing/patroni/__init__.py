@@ -4,8 +4,6 @@ A Patroni cluster becomes a group with a PostgreSQL resource that uses the exist
 mode is always written out, because Patroni is asynchronous by default and hasys is synchronous.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Refuse a server that would fail under hasys. Otherwise the user would learn of that only after stopping Patroni."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable

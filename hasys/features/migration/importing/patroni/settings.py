@@ -4,8 +4,6 @@ Patroni accepts all of YAML 1.1, including aliases, so the stricter parser of ma
 put into a message, because any value may be a password.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

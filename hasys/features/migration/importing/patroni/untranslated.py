@@ -1,7 +1,5 @@
 """The reasons why the remaining settings of Patroni have no place in a manifest."""
 
-from __future__ import annotations
-
 from hasys.features.migration.importing.patroni.settings import Key, Settings
 from hasys.features.migration.importing.result import ImportResult
 from hasys.model.coded_messages import msg

@@ -3,8 +3,6 @@
 A module becomes a group. Its directories and addresses start first, as in SafeKit, and then its services.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Translate ``<vip>``: the virtual addresses of a module, and the load balancing rules of a farm."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Translate ``<rfs>``, the replicated directories of a module."""
 
-from __future__ import annotations
-
 import re
 from pathlib import PurePosixPath
 from typing import Any

@@ -1,7 +1,5 @@
 """Parse a ``userconfig.xml``, expand its macros, and track which elements and attributes have been translated."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Parse the rules in ``<failover>`` that tie one checker to one action, in SafeKit's own language or in Lua."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

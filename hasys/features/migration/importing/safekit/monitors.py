@@ -1,7 +1,5 @@
 """Translate ``<errd>`` and ``<check>`` into monitors."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

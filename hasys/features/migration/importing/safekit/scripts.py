@@ -1,7 +1,5 @@
 """Translate ``<user>`` and the scripts in the ``bin`` directory of a module."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Report the elements and attributes of a ``userconfig.xml`` that were not translated, each with the reason."""
 
-from __future__ import annotations
-
 from hasys.features.migration.importing.result import ImportResult
 from hasys.features.migration.importing.safekit.document import Element
 from hasys.model.coded_messages import msg

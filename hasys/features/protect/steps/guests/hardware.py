@@ -1,7 +1,5 @@
 """Choose a processor model and a machine type that all hosts of a guest support."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Check whether this machine could run a guest of another one."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

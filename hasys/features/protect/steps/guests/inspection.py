@@ -1,7 +1,5 @@
 """Find what a running guest needs, what would keep it from moving, and where its files go."""
 
-from __future__ import annotations
-
 import copy
 import os
 import re

@@ -1,7 +1,5 @@
 """Query the libvirt of this machine, and edit the definitions of its guests."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """List the files of a guest, and find the parts of it that exist only on its host."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """Build the monitor that proves a guest, by a request to its agent."""
 
-from __future__ import annotations
-
 from hasys.features.protect.steps.proof.monitor import INTERVAL_SECONDS
 from hasys.model.guests import AGENT_UNIT
 from hasys.v1 import monitors_pb2 as mpb

@@ -4,8 +4,6 @@ A file first gets its new name as a hard link or a complete copy. The definition
 after that is the old name removed. Whenever this is interrupted, the definition thus refers to the current files.
 """
 
-from __future__ import annotations
-
 import errno
 import filecmp
 import os

@@ -1,7 +1,5 @@
 """Give this machine the users and groups of the source."""
 
-from __future__ import annotations
-
 import grp
 import pwd
 from collections.abc import Collection, Iterable, Iterator, Sequence

@@ -3,8 +3,6 @@
 The archives are collected first. apt then runs without repositories, so it installs exactly what the plan has named.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

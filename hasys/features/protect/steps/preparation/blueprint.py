@@ -1,7 +1,5 @@
 """The description of what a group needs, as it is on the source. It has secrets, so it travels only in an offer."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Read an offer from the store of its node, with this node's certificate."""
 
-from __future__ import annotations
-
 import os
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Sequence

@@ -3,8 +3,6 @@
 A container has its own accounts. One of them may only happen to have the ID of an account of the machine, such as 999.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

@@ -1,7 +1,5 @@
 """Create the empty PostgreSQL cluster that a clone replaces, with the settings that the servers do not share."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil
@@ -27,7 +25,7 @@ def describe_database(name: str, files: FileSurvey) -> Database | None:
     try:
         cluster = find_cluster(name)
         certificate = query_settings(cluster, ("ssl_cert_file", "ssl_key_file")) if cluster.ssl else {}
-    except (PermanentError, TemporaryError):
+    except PermanentError, TemporaryError:
         return None
     settings = {"port": str(cluster.port)}
     paths = [path for path in certificate.values() if path.startswith("/") and "snakeoil" not in path]

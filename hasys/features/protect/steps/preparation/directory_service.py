@@ -4,8 +4,6 @@ Only lookups through nslcd are copied. sssd and winbind need an account for each
 may log in to the Standby, which is left to the administrator.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace

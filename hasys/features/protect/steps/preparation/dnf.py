@@ -1,7 +1,5 @@
 """Install RPM packages with dnf, from the repositories or from this node's copy of the Active's newer files."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Describe a file in the same way on both nodes, and decide which paths a preparation may touch."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket
@@ -80,7 +78,7 @@ class Files:
         """Return the entry at a path. The type of a socket or a device is empty."""
         try:
             info = os.lstat(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return Entry(path, ABSENT)
         kind = _TYPES.get(stat.S_IFMT(info.st_mode), "")
         user, group = self._user_name(info.st_uid), self._group_name(info.st_gid)

@@ -1,7 +1,5 @@
 """Carry out a plan for files. Each file appears completely or not at all."""
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

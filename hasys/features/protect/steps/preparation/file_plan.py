@@ -1,7 +1,5 @@
 """Compare the entries of a blueprint with the files of this machine."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Find out, for each path that a group uses, which package provides it or which files must be copied."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Copy Docker images from node to node. No registry is involved, because a tag there may have moved."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping

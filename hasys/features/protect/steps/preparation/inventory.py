@@ -1,7 +1,5 @@
 """All installed packages of this machine, with their relations and files."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

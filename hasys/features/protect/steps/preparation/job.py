@@ -1,7 +1,5 @@
 """Dispatch the steps of a preparation, and follow its job. A job survives the command, so dpkg is never interrupted."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The work that an interrupted preparation has begun, and that the state of the machine does not reveal."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Find the files that another version of an unpackaged program has left on this node."""
 
-from __future__ import annotations
-
 import glob
 import os
 from collections.abc import Collection, Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ After a failover, the former Active has the only current version of data that is
 do not show that, because the new Active goes on to write to its outdated copy.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

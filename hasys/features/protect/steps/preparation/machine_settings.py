@@ -1,7 +1,5 @@
 """Plan the remaining changes, each of which is one command: locales, the time zone, alternatives and databases."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """Decide which packages of the source belong to a group, and which of them a Standby must install."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Keep the services and scheduled jobs of new packages from running on a Standby."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable

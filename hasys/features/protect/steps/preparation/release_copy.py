@@ -1,7 +1,5 @@
 """A Standby's copy of the files that a repair would write. It replaces nothing until a takeover needs it."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The program that offers, fetches and installs a copy of the Active's newer software, on behalf of the agent."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -266,7 +264,7 @@ class ReleaseJob:
                 copies.write_index(self._directory, replace(index, quarantined=state))
             try:
                 grpc_event_loop.run(apply_files(blueprint, plan, files, print))
-            except (OSError, Refused):
+            except OSError, Refused:
                 if is_optional and self._plan(blueprint) == whole:  # As on a read-only mount, there is no mixture.
                     copies.write_index(self._directory, index)
                 raise

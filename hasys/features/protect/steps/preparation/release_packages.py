@@ -1,7 +1,5 @@
 """The system packages that travel with the copy of a release, because a Standby may be unable to download them."""
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Collection, Mapping

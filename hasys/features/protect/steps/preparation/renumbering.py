@@ -1,7 +1,5 @@
 """Give existing accounts other IDs, together with their files."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Provide the archive of an installed Debian package, for a Standby that cannot download it. See deb(5)."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

@@ -1,7 +1,5 @@
 """Compare this machine with a blueprint, and change what differs."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

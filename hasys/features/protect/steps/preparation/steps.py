@@ -1,7 +1,5 @@
 """Carry out the steps of a preparation. As a program, this module is the job that changes a Standby."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Describe what a group needs, as it is on this node. The comparison's discovery provides the starting points."""
 
-from __future__ import annotations
-
 import glob
 import grp
 import os

@@ -1,7 +1,5 @@
 """Measure which units work while a request is answered."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

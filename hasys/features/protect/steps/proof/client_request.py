@@ -1,7 +1,5 @@
 """Try a command of the application's own client as the request of a proof."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 

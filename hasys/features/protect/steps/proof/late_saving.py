@@ -1,7 +1,5 @@
 """Look for signs that a running service acknowledges changes before it writes them. No check knows a product's name."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Build the monitor that proves a group, from the application that runs on this machine."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

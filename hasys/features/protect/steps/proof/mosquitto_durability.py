@@ -1,7 +1,5 @@
 """Check that Mosquitto saves its messages and sessions after each change."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Find the lines of an application's configuration that name an address of this node."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Check that Redis or Valkey syncs each change to its append-only file, and turn that on without losing its data."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """Find the databases and directory services that an application uses, and that a drill could not reach."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address, ip_interface

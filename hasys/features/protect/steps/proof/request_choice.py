@@ -1,7 +1,5 @@
 """Choose the HTTP request that passes through most of an application. Every request goes to this machine."""
 
-from __future__ import annotations
-
 import http.client
 import re
 import socket
@@ -92,7 +90,7 @@ class RequestChooser:
                 quality = (response.status < 300, not _is_static(response))
                 minimum = len(best.reaches) + (quality <= best.rank[1:]) if best else 0
                 request = self._measure(final, response, minimum)
-            except (OSError, ValueError, http.client.HTTPException):
+            except OSError, ValueError, http.client.HTTPException:
                 continue
             if request is not None and (best is None or request.rank > best.rank):
                 best = request
@@ -114,14 +112,14 @@ class RequestChooser:
             status = 0 if expects_tls else self._send(f"http://{host}:{port}/").status
         except TimeoutError:  # The first request may have to start the application.
             status = 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             status = 0
         if status in (0, 400):
             try:
                 self._send(f"https://{host}:{port}/")
             except TimeoutError:  # Do not try plain HTTP: another timeout would use up the time of the search.
                 pass
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 if expects_tls and self._serves_plain_http(port, host):
                     yield "http"
             else:
@@ -134,7 +132,7 @@ class RequestChooser:
         """Return whether the port serves plain HTTP. A TLS port rejects plain text or redirects it."""
         try:
             response = self._send(f"http://{host}:{port}/")
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
         return response.status != 400 and not response.headers.get("Location", "").startswith("https:")
 

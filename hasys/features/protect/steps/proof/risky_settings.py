@@ -4,8 +4,6 @@ The checks only read, and return a change where they know one. They ask the serv
 the configuration files do not show what is in effect.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pwd
@@ -297,7 +295,7 @@ def check_postgresql(unit: str, data: Path, *, is_streaming: bool) -> Iterator[R
     try:
         port, sockets = (data / "postmaster.pid").read_text().splitlines()[3:5]
         owner = pwd.getpwuid(data.stat().st_uid).pw_name
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return
     client = ["runuser", "-u", owner, "--", "psql", "-h", sockets or "localhost", "-p", port]
 

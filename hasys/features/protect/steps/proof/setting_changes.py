@@ -1,7 +1,5 @@
 """The risks of an application's settings, and the changes with which ``hasys protect`` removes them."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

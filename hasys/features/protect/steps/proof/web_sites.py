@@ -1,7 +1,5 @@
 """Find the host names and paths at which the web servers of this machine may serve an application."""
 
-from __future__ import annotations
-
 import glob
 import re
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 Each replicated directory lengthens a failover, so those without lasting data are dropped, and neighbors are joined.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -1,7 +1,5 @@
 """Find and change what starts a service at boot: its own links, its wrapper units, and systemd generators."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection

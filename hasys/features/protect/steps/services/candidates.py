@@ -1,7 +1,5 @@
 """List the running services that ``hasys protect`` could protect."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hasys.features.protect.steps.services import processes

@@ -1,7 +1,5 @@
 """Find the data of a running application in places that neither its units nor its configuration name."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import stat

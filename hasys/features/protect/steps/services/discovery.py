@@ -1,7 +1,5 @@
 """Find the application to which some units belong, or all applications of this machine."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Pass the mount of a shared disk from systemd to its group, and back. Both steps can be repeated."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

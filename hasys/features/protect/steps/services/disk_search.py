@@ -1,7 +1,5 @@
 """Find the disks of a service that other nodes may reach too, and what keeps a group from mounting them."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

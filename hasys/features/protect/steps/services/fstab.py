@@ -1,7 +1,5 @@
 """Take the mount of a shared disk out of /etc/fstab, and put it back."""
 
-from __future__ import annotations
-
 import os
 import stat
 

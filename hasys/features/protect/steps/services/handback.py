@@ -1,7 +1,5 @@
 """Return the services of a deleted group to systemd on this machine. Every step can be repeated."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Collect the failures of a handback on this machine, so that none keeps a service from starting."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field

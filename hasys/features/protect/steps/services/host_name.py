@@ -1,7 +1,5 @@
 """Find the identities and the data that a service derives from the host name, which another node does not have."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """Find the packaged applications that a web server runs, and the packages that extend an application."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Inspect running systemd services, and describe what a group needs to protect them."""
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Find the runs of scheduled jobs that began before the jobs got their gate."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

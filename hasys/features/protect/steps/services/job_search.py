@@ -1,7 +1,5 @@
 """Choose the scheduled jobs of this machine that a group gets."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator
 

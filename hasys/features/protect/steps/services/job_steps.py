@@ -1,7 +1,5 @@
 """Carry out the steps that give scheduled jobs to a group, copy them and give them back."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Find the home directories in which the system's users keep files through a file transfer server."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 

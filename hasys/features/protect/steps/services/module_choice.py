@@ -1,7 +1,5 @@
 """Choose the built-in module that fits a service."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Inspect the units and paths of this machine that are added to an existing group."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Find the reasons why a service that works on this machine would not work at a virtual IP or on another machine."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence

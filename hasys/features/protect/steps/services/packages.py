@@ -1,7 +1,5 @@
 """Query the package database of this machine, with dpkg or rpm."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Examine and release the directories that join or leave an existing group, on this machine."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -4,8 +4,6 @@ Replicating too little loses data at a failover. Replicating too much makes anot
 the Standby. A path is therefore selected only if the service uses it and no unrelated package owns it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Check whether this machine has what a service needs, and name the command that adds each missing thing."""
 
-from __future__ import annotations
-
 import grp
 import hashlib
 import os

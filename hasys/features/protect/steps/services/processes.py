@@ -1,7 +1,5 @@
 """Read from /proc what the processes of a service run, write and listen on."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Collection, Iterable, Iterator

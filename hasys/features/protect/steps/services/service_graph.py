@@ -1,7 +1,5 @@
 """Group linked services into applications, and put each application into its start order."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 

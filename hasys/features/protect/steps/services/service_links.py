@@ -1,7 +1,5 @@
 """Decide from the facts about this machine's services which of them use each other."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

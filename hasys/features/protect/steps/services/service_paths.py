@@ -1,7 +1,5 @@
 """Collect the evidence about the packages and paths of one running service, and select its paths."""
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

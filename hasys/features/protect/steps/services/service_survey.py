@@ -1,7 +1,5 @@
 """Examine the services of this machine, and build the graph of their links."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

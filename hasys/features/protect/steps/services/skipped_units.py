@@ -1,7 +1,5 @@
 """Keep the directories of the units that the user has skipped out of a proposal. Each node runs such a unit itself."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress

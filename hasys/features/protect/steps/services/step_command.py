@@ -1,7 +1,5 @@
 """Run the steps of ``hasys protect`` and ``hasys unprotect`` that must run on a particular node."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial

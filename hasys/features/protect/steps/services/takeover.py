@@ -1,7 +1,5 @@
 """Stop a service on this machine, and make sure that only hasys starts it."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Start or stop a service that hasys takes over or hands back, however long its data makes that take."""
 
-from __future__ import annotations
-
 from hasys.linux import disk_work, procfs
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused

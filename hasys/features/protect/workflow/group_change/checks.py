@@ -1,7 +1,5 @@
 """Find out, without changing anything, whether groups can be changed or merged."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING

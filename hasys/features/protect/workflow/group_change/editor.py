@@ -1,7 +1,5 @@
 """Derive the layout that results from adding, removing and merging. Nothing here does I/O."""
 
-from __future__ import annotations
-
 import glob
 import shlex
 from collections.abc import Collection, Iterable, Mapping

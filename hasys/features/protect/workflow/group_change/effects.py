@@ -1,7 +1,5 @@
 """Describe what the change of a group will do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from hasys.api.schema.kinds import Ref

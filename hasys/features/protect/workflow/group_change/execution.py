@@ -1,7 +1,5 @@
 """Carry out the change of a group, undo it after a failure, and resolve one that was interrupted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass

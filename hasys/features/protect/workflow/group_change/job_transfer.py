@@ -1,7 +1,5 @@
 """Move scheduled jobs into a group that is being changed, or back to where they came from."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product

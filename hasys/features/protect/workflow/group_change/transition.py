@@ -3,8 +3,6 @@
 Every step depends only on what is stored now, so a transition can begin at any point at which another has ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

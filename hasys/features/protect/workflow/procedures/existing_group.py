@@ -1,7 +1,5 @@
 """Add parts to an existing group, prove it again, or resolve an interrupted change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Remove the protection of a whole group: report the plan, confirm, and return everything to systemd."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Create a group: confirm, prepare the Standbys, take the service over or roll back, and prove the result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Remove some parts from a group: check, report the plan, confirm, and change the group."""
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from collections.abc import Sequence

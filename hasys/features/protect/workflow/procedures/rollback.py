@@ -1,7 +1,5 @@
 """Return the units to systemd if ``hasys protect`` fails or is interrupted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The interface through which a procedure reaches the cluster and the user."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar

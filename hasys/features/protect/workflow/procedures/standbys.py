@@ -1,7 +1,5 @@
 """Plan and carry out the preparation of the other nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace

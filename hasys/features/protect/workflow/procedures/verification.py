@@ -1,7 +1,5 @@
 """Prove a running group, and report whether it is redundant."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hasys.api.schema.proofs import ProofOutcome, advise_request, is_proven

@@ -1,7 +1,5 @@
 """Add cluster events, their full-text index, and the settings of the manager."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

@@ -1,7 +1,5 @@
 """Add notifications: contacts, rules, silences, open incidents and the outbox."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

@@ -1,7 +1,5 @@
 """Add the column ``story``, so that the lifecycle events of a group can be found without the full-text index."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

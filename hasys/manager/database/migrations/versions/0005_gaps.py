@@ -1,7 +1,5 @@
 """Add indexes that find a cluster's events by time, and the few events that follow a gap, without a table scan."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

@@ -1,7 +1,5 @@
 """Add the directory groups of users, and a session expiry that makes directory users authenticate again."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

@@ -1,7 +1,5 @@
 """Add the acknowledgements of events and groups."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

@@ -1,7 +1,5 @@
 """Add the node metrics of the last few days."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

@@ -1,7 +1,5 @@
 """Add the outages that the manager observes itself."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

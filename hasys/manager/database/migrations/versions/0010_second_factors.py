@@ -1,7 +1,5 @@
 """Add the second factors of users, and record which sessions began at an OpenID Connect provider."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from alembic import op
 

@@ -1,7 +1,5 @@
 """Test the file system of replicated directories on a real kernel, with a second replica that must stay identical."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """Test which node may back up a group."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

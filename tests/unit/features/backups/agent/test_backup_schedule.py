@@ -1,7 +1,5 @@
 """Test the schedules of two nodes that share a store and a repository, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Test what a backup records about the freeze of its applications."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Test the offer of ``hasys protect``, and what the status says about backups."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import click

@@ -1,7 +1,5 @@
 """Test which locations and credentials reach restic. No test starts it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

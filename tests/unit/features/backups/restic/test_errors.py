@@ -1,7 +1,5 @@
 """Test that restic's output is understood, whatever the repository is called."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.features.backups.restic import errors

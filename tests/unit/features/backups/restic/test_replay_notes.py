@@ -1,7 +1,5 @@
 """Test that a replay of binary logs reports what it cannot reproduce exactly."""
 
-from __future__ import annotations
-
 import io
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test that a replay of binary logs is waited for while it makes progress, and only then."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

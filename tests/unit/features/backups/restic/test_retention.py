@@ -1,7 +1,5 @@
 """Test which snapshots expire, and which one a time or an ID selects."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

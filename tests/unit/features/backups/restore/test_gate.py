@@ -1,7 +1,5 @@
 """Test which start a requested restore applies to, and which resources wait for it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from unittest.mock import AsyncMock, Mock
 

@@ -3,8 +3,6 @@
 The replica of a Standby or of another site is a state that the Active has passed through, so it is among them.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import product

@@ -1,7 +1,5 @@
 """Test that no command releases partly restored data."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock, Mock

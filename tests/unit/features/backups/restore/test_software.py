@@ -1,7 +1,5 @@
 """Test that settings and programs match the files on a node that receives the parts of a restore at different times."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import Mock

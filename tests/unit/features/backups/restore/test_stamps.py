@@ -1,7 +1,5 @@
 """Test that a node starts a service only with the database and the software that belong to its files."""
 
-from __future__ import annotations
-
 from itertools import product
 from unittest.mock import AsyncMock, Mock
 

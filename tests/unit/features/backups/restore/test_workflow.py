@@ -1,7 +1,5 @@
 """Test the choices of ``hasys data restore``, and the order of its requests when something fails."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 from unittest.mock import AsyncMock, MagicMock

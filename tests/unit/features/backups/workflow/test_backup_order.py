@@ -1,7 +1,5 @@
 """Test the order in which ``hasys data backup`` backs up a database and the files."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Test which backup settings are refused, and what they mean for the databases of a group."""
 
-from __future__ import annotations
-
 import time
 from unittest.mock import AsyncMock, Mock
 

@@ -1,7 +1,5 @@
 """Test the files of ``--passphrase-file`` and ``--secret-file`` as people save them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Test how the plan of an adoption takes the hasys cluster into account."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.features.migration.adoption.cluster_review import review_plan

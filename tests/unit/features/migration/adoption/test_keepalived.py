@@ -1,7 +1,5 @@
 """Test the plan of an adoption from keepalived, and the configuration with which a reversal starts it."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test the plan and the steps of an adoption from Pacemaker, against a scripted cluster and in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path

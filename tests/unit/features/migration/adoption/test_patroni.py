@@ -1,7 +1,5 @@
 """Test what the adoption of Patroni reads from the live setup, and what it refuses and announces."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test the check that every member of Patroni keeps serving the address of vip-manager."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock

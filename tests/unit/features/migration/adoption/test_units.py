@@ -1,7 +1,5 @@
 """Test what keeps the end of another product's unit from affecting the service."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

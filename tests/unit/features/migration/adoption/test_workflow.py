@@ -1,7 +1,5 @@
 """Test how the command follows a handover, and what it deletes afterwards."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.api.schema.adoption_records import progress_of

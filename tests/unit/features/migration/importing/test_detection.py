@@ -1,7 +1,5 @@
 """Tests for how ``hasys import`` reads its input and chooses the importer."""
 
-from __future__ import annotations
-
 import os
 import zipfile
 from pathlib import Path

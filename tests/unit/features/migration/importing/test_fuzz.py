@@ -1,7 +1,5 @@
 """Seeded mutations of valid configurations. An importer must refuse each one, or produce a manifest that is valid."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

@@ -1,7 +1,5 @@
 """Tests for ``hasys import hasys-v5``. Every setting either becomes part of the manifest or is listed as skipped."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests for the import of a whole installation of HA_SYS."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.features.migration.importing.hasys_v5 import ImportOptions

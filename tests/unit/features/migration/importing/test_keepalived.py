@@ -1,7 +1,5 @@
 """Tests for ``hasys import keepalived``. Each line is translated as keepalived.conf(5) defines it, or is reported."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

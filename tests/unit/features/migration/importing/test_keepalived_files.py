@@ -1,7 +1,5 @@
 """Tests for the included files and the virtual MAC addresses of a keepalived.conf."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

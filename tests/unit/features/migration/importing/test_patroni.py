@@ -1,7 +1,5 @@
 """Tests for the import of Patroni's configuration."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that oversized files, and files that only resemble a configuration, get a clear answer without much work."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

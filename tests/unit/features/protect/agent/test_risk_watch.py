@@ -1,7 +1,5 @@
 """The agent checks the settings of the units that run here, and forgets a risk once it has gone."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

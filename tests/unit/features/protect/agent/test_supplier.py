@@ -1,7 +1,5 @@
 """Test when the agent offers, fetches, installs and discards a copy of newer software."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from copy import deepcopy

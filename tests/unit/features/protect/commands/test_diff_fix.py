@@ -1,7 +1,5 @@
 """Test from which node ``hasys doctor diff --fix`` copies."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """A known change of settings that the command cannot make is refused, unless the user keeps the settings."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Arguments of ``hasys protect`` keep the meaning that they had for scripts in version 0.3.0."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The advice of ``hasys protect`` about a service that is not running."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

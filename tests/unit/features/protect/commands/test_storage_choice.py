@@ -1,7 +1,5 @@
 """``hasys protect`` takes a shared disk only for a user who sees the proposal or asks for it, and otherwise goes on."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import replace

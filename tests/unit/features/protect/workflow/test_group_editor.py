@@ -1,7 +1,5 @@
 """The objects that result from adding, removing and merging, and the checks that need no cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """What ``hasys protect GUEST`` says about the nodes of the new group."""
 
-from __future__ import annotations
-
 from hasys.features.protect.workflow.guests import warn_of_other_sites
 from tests.support.cli.simulated_cluster import simulated_cluster
 from tests.support.messages import has_message

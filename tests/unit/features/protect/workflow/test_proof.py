@@ -1,7 +1,5 @@
 """Tests for a proof by switchover that does not pass."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock

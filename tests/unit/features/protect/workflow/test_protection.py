@@ -1,7 +1,5 @@
 """The manifest that ``hasys protect`` renders, and the decisions of ``hasys unprotect``."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 from ipaddress import ip_interface

@@ -1,7 +1,5 @@
 """Test which files a new primary archives, skips or reports as lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hasys.resources.postgresql.backup.archive_repair import (

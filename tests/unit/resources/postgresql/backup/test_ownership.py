@@ -1,7 +1,5 @@
 """Test which groups may archive data that another group has archived before."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Test the all-clear of a problem with the backup repository."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from hasys.resources.postgresql.backup.role_loop import report_repository_problem, report_repository_usable

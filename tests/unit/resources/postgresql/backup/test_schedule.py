@@ -1,7 +1,5 @@
 """Test when backups are due."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime

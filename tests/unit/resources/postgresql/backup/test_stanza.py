@@ -1,7 +1,5 @@
 """Test when hasys creates or upgrades a stanza, and which archive commands it may replace."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Replace the old way of starting a program or project with its generated unit, and back. Steps can be repeated."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator, Sequence

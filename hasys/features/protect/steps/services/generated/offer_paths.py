@@ -1,7 +1,5 @@
 """Select the paths of a program or a Compose project that has no unit yet."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import re

@@ -4,8 +4,6 @@ Until its unit is written, an offer is represented by a made-up :class:`UnitStat
 services and inspected like them.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Derive a unit from a running program."""
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

@@ -3,8 +3,6 @@
 Each start of the group applies these files as root, so whoever can change one of them can become root.
 """
 
-from __future__ import annotations
-
 import grp
 import os
 import pwd

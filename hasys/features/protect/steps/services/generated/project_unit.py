@@ -1,7 +1,5 @@
 """Derive a unit from a running Compose project, and find what would keep it from running on another node."""
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

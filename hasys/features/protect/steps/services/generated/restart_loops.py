@@ -1,7 +1,5 @@
 """Recognize a shell loop that starts a program again whenever it exits."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

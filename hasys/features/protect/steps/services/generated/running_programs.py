@@ -1,7 +1,5 @@
 """Find the programs that run without a unit of their own, and read from /proc how they were started."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Find, disable and restore the lines of rc.local and of crontabs that start a program."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

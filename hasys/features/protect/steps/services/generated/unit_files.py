@@ -1,7 +1,5 @@
 """A generated unit, and the record of how its program was started before."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

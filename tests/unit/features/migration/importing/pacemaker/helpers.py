@@ -1,7 +1,5 @@
 """Translate short configurations, and inspect the result."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hasys.api.schema.manifest import load

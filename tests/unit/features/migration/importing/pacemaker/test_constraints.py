@@ -1,7 +1,5 @@
 """Tests for how constraints and fence devices are translated."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Test that an imported fence device switches only the machine that Pacemaker would have switched with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.features.migration.importing import pacemaker

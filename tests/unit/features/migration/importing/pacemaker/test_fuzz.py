@@ -1,7 +1,5 @@
 """Seeded fuzz tests. Set HASYS_FUZZ_ROUNDS for a longer run."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

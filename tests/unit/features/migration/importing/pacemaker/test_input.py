@@ -1,7 +1,5 @@
 """Tests for the two syntaxes, the status section, the names of nodes, and ``hasys import pacemaker``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

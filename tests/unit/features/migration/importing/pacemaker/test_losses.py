@@ -1,7 +1,5 @@
 """Test that a setting which decides what runs where is translated or counts as a loss."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

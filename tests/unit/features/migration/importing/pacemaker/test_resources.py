@@ -1,7 +1,5 @@
 """Tests for how single Pacemaker resources and their settings are translated."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test configurations that are part of a shell script or of a copied terminal session."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.features.migration.importing import pacemaker

@@ -1,7 +1,5 @@
 """Test the installation of Debian packages with the debconf answers of the Active."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The paths and packages that an application needs beyond those of its single services."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

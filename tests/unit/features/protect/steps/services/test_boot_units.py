@@ -1,7 +1,5 @@
 """Test how an instance that a generator adds to a wrapper is taken over and handed back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The obstacles that ``hasys protect`` finds before it stops a service, and its choice of a module."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 from pathlib import Path

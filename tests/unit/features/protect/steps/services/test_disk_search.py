@@ -1,7 +1,5 @@
 """Recognize a file system on LVM on multipath in a copy of sysfs, and name what keeps a group from mounting it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

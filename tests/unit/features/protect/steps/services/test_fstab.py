@@ -1,7 +1,5 @@
 """The line of a shared disk leaves /etc/fstab and returns to it. Nothing else in the file changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

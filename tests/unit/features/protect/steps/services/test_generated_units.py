@@ -1,7 +1,5 @@
 """Start lines, and the units that are derived from real processes."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

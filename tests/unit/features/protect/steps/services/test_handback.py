@@ -1,7 +1,5 @@
 """Whichever call of a program or change of a file fails in a handback, the services run, and only with their data."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The settings that an application takes from its units."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

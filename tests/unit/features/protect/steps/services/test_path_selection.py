@@ -1,7 +1,5 @@
 """The choice of the directories and files that belong to a service."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The links between the services of a machine, and the applications that they form."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

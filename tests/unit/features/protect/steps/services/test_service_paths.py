@@ -1,7 +1,5 @@
 """Test what the unit of a stopped service says about it."""
 
-from __future__ import annotations
-
 import pytest
 
 from hasys.features.protect.steps.services import service_paths

@@ -1,7 +1,5 @@
 """The choice of the units that can be part of an application."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

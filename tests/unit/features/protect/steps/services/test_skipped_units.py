@@ -1,7 +1,5 @@
 """Test which directories of a skipped unit stay out of a proposal."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

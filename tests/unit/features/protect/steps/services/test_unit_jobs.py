@@ -1,7 +1,5 @@
 """Test how long a takeover waits for the stop of a service, and a hand-back for its start."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from unittest.mock import Mock
 
