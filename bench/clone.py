@@ -21,7 +21,6 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import psutil
 
@@ -32,7 +31,6 @@ from hasys.lab.shell import run
 from tests.support.directories import environment
 from tests.support.directories.clones import open_on_disk, read_result, start_clone
 
-T = TypeVar("T")
 PAGE, BLOCK = os.urandom(16 << 10), os.urandom(10**6)
 WRITES_PER_SECOND, FILES_PER_DIRECTORY = 300, 1000
 DEFAULT_SIZES = {"files": 1_000_000, "large": 20_000}
@@ -54,7 +52,7 @@ def populate(root: Path, load: str, size: int) -> None:
     run("sync", "-f", str(root), timeout=600)
 
 
-def run_with_client(root: Path, load: str, size: int, action: Callable[[], T]) -> tuple[T, str]:
+def run_with_client[T](root: Path, load: str, size: int, action: Callable[[], T]) -> tuple[T, str]:
     """Return the result of an action, and the longest wait of the client during it."""
     stop = threading.Event()
 

@@ -2,11 +2,9 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
-
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 _BUCKET_OPTIONS = (
     click.option(
@@ -28,7 +26,7 @@ _BUCKET_OPTIONS = (
 )
 
 
-def bucket_options(command: CommandT) -> CommandT:
+def bucket_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Add the options that complete ``--arbiter`` in a :class:`hasys.node.creation.arbiter_setting.ArbiterOptions`."""
     for option in reversed(_BUCKET_OPTIONS):
         command = option(command)

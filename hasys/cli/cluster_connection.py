@@ -1,7 +1,7 @@
 """The connection of a command to the cluster: creating the client, running the event loop, and applying timeouts."""
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -16,8 +16,7 @@ from hasys.util.commands import IdleTimeout
 if TYPE_CHECKING:
     from hasys.api.client import Client  # Slow to import, so it is loaded only on use.
 
-_Result = TypeVar("_Result")
-ClusterClient: TypeAlias = "Client"
+type ClusterClient = Client
 """The API client type, for use in annotations without importing the client."""
 
 
@@ -31,13 +30,13 @@ def connect() -> Client:
     return Client(load_context(require_context_path()))
 
 
-def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]) -> _Result:
+def run_with_client[Result](task: Callable[[ClusterClient], Coroutine[Any, Any, Result]]) -> Result:
     """Run ``task`` with a client in a new event loop, and return its result.
 
     If no server is reachable, the probable cause is added to the ``Unreached`` error.
     """
 
-    async def connect_and_run() -> _Result:
+    async def connect_and_run() -> Result:
         async with connect() as cluster:
             return await task(cluster)
 
@@ -51,7 +50,7 @@ def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]
         raise Unreached(concat(error, ": ", cause) if cause else str(error)) from None
 
 
-def run_even_alone(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]) -> _Result:
+def run_even_alone[Result](task: Callable[[ClusterClient], Coroutine[Any, Any, Result]]) -> Result:
     """Like :func:`run_with_client`, but without a majority, run ``task`` again with this machine's agent.
 
     Use it for a task that changes no object. See :mod:`hasys.node.recovery.local_client`.
@@ -64,7 +63,9 @@ def run_even_alone(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]
         return grpc_event_loop.run(_run_with_agent(task, refusal))
 
 
-async def _run_with_agent(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]], refusal: Exception) -> _Result:
+async def _run_with_agent[Result](
+    task: Callable[[ClusterClient], Coroutine[Any, Any, Result]], refusal: Exception
+) -> Result:
     from hasys.api.client import Client, load_context
     from hasys.node.recovery.local_client import LocalClient, find_holding_agent
 

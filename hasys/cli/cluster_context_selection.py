@@ -7,7 +7,7 @@ directory, and, for root, the one cluster that this machine belongs to.
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -17,8 +17,6 @@ from hasys.node import paths as node_paths
 from hasys.portable import host
 
 _META_KEY = "hasys.cli.cluster_context_selection"
-CommandFunction = TypeVar("CommandFunction", bound=Callable[..., Any])
-"""The function of a click command, which an option decorator returns with its type unchanged."""
 
 
 class NoClusterConfigured(ConfigRefused):
@@ -31,7 +29,7 @@ def store_context_option(ctx: click.Context, parameter: click.Parameter, value: 
         ctx.find_root().meta[_META_KEY] = value
 
 
-def context_option(command: CommandFunction) -> CommandFunction:
+def context_option[CommandFunction: Callable[..., Any]](command: CommandFunction) -> CommandFunction:
     """Add ``--context FILE`` to a command, so that the option is also accepted after the command name."""
     return click.option(
         "--context",

@@ -9,7 +9,6 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -43,7 +42,6 @@ from hasys.node.creation.init_validation import (
 )
 from hasys.node.creation.router_check import find_default_router
 
-_Answer = TypeVar("_Answer")
 _NO_ARBITER = ArbiterOptions("")
 
 _POLICY_SUMMARIES = {
@@ -475,7 +473,7 @@ def _print_summary(plan: ClusterPlan, out: Path, first_group: FirstGroup | None)
         )
 
 
-def _prompt_until_valid(prompt: str, validate: Callable[[str], _Answer], default: str | None = None) -> _Answer:
+def _prompt_until_valid[Answer](prompt: str, validate: Callable[[str], Answer], default: str | None = None) -> Answer:
     """Prompt until ``validate`` accepts the answer, and return its result."""
     while True:
         try:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -24,7 +23,9 @@ recursive_option = click.option(
 )
 
 
-def file_option(*, required: bool) -> Callable[[CommandFunction], CommandFunction]:
+def file_option[CommandFunction: Callable[..., object]](
+    *, required: bool
+) -> Callable[[CommandFunction], CommandFunction]:
     """Return the repeatable ``-f FILE|DIR|-`` option."""
     return click.option(
         "-f",

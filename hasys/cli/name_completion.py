@@ -8,7 +8,6 @@ from typing import Any
 import click
 
 from hasys.api.schema.kinds import find_kind, metadata
-from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -77,7 +76,9 @@ class DatabaseNameParam(CompletedNameParam):
 GROUP, NODE, DATABASE = ObjectNameParam("Group"), ObjectNameParam("Node"), DatabaseNameParam("Group")
 
 
-def group_option(help_text: str) -> Callable[[CommandFunction], CommandFunction]:
+def group_option[CommandFunction: Callable[..., object]](
+    help_text: str,
+) -> Callable[[CommandFunction], CommandFunction]:
     """Return a decorator that adds ``-g GROUP``.
 
     For kubectl users, ``-n`` is an alias, and ``-A`` is accepted although all groups are already the default.

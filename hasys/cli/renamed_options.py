@@ -1,11 +1,9 @@
 """Options that also accept the spellings in :mod:`hasys.model.former_names`."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import click
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 class RenamedOption(click.Option):
@@ -35,7 +33,9 @@ class RenamedChoice(click.Choice[str]):
         return str(value) if value in self.former.values() else self.former[super().convert(value, param, ctx)]
 
 
-def renamed_option(*declarations: str, former: str, **attributes: Any) -> Callable[[_Function], _Function]:
+def renamed_option[Function: Callable[..., Any]](
+    *declarations: str, former: str, **attributes: Any
+) -> Callable[[Function], Function]:
     """Like ``click.option``, but also accept the hidden spellings in ``former``, which are separated by spaces."""
     return click.option(*declarations, cls=RenamedOption, former=former, **attributes)
 

@@ -9,7 +9,7 @@ import stat
 import time
 from collections.abc import Callable, Collection, Hashable, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from hasys.model.mount_table import MOUNTINFO_PATH, Mount, parse_mountinfo
 from hasys.util.files import open_without_blocking
@@ -20,7 +20,6 @@ _MAX_SYMLINKS = 40
 _SETTLE_NANOSECONDS = 100_000_000
 """A file that changed more recently than this can change again without getting another timestamp."""
 _REMOTE_TYPES = ("nfs", "cifs", "smb3", "ceph", "glusterfs", "fuse.", "autofs", "gfs2", "ocfs2", "lustre", "afs")
-_Result = TypeVar("_Result")
 
 
 class Entry(NamedTuple):
@@ -135,29 +134,29 @@ class Machine:
         """Return whether anything that was read during the pass is different now."""
         return any(read(argument) != result for (read, argument), result in self._observations.items())
 
-    def observe(self, read: Callable[[str], _Result], path: str) -> _Result:
+    def observe[Result](self, read: Callable[[str], Result], path: str) -> Result:
         """Return ``read`` of a path, and have :meth:`has_changed` repeat the call."""
         key = read, self.root + path
         if key not in self._observations:
             self._observations[key] = read(key[1])
-        result: _Result = self._observations[key]
+        result: Result = self._observations[key]
         return result
 
-    def memoize(self, key: Hashable, compute: Callable[[], _Result]) -> _Result:
+    def memoize[Result](self, key: Hashable, compute: Callable[[], Result]) -> Result:
         """Return the result of ``compute``, which is called at most once in each pass."""
         if key not in self._memo:
             self._memo[key] = compute()
-        result: _Result = self._memo[key]
+        result: Result = self._memo[key]
         return result
 
-    def derive(self, purpose: Hashable, path: str, compute: Callable[[], _Result]) -> _Result:
+    def derive[Result](self, purpose: Hashable, path: str, compute: Callable[[], Result]) -> Result:
         """Return the result of ``compute``, which is called again only after the file at ``path`` has changed."""
         key, signature = (purpose, path), self.signature(path)
         cached = self._derived.get(key) or self._previous_derived.get(key)
         if cached is None or cached[0] != signature:
             cached = signature if signature is None or is_settled(signature[-1]) else object(), compute()
         self._derived[key] = cached
-        result: _Result = cached[1]
+        result: Result = cached[1]
         return result
 
     # ------------------------------------------------------------ files

@@ -6,7 +6,7 @@ when a value changes, and no decision reads them.
 
 import zlib
 from dataclasses import asdict, fields
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -21,7 +21,6 @@ from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.model.message_codes import NO_REASON, Reason
 from hasys.v1 import objects_pb2 as pb
 
-_T = TypeVar("_T")
 _LOCAL_FIELDS: dict[str, Any] = {"until": 0, "clock": "", "former_line": "", "added_empty": (), "dropped": {}}
 """The fields of a replica's metadata that are not sent to other nodes, with the values that they get on reading."""
 
@@ -207,7 +206,7 @@ def fencing_record(status: pb.FencingStatus) -> placement_records.FencingRecord:
 
 
 # ---------------------------------------------------------------- fields with matching names
-def _from_message(kind: type[_T], message: Message, **overrides: object) -> _T:
+def _from_message[T](kind: type[T], message: Message, **overrides: object) -> T:
     """Build a dataclass from the message's fields of the same names, except for those given in ``overrides``."""
     prose = prose_fields(message.DESCRIPTOR)
     copied = {

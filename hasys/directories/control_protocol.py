@@ -9,7 +9,7 @@ The field names and each class's ``WIRE_NAME``, or else its own name, are the wi
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Any, TypeAlias
+from typing import Any
 
 from hasys.model.in_sync_set import Change, CopySet, ReplicaMetadata
 from hasys.model.weekly_hours import WeeklyHours
@@ -312,8 +312,8 @@ class Event:
     """Whether ``FilesSetAside`` is about a first copy, which ``DataQuarantined`` reports well enough."""
 
 
-ToWorker: TypeAlias = Settings | Promote | StoreReply | Stop | Verify | Freeze | Thaw
-ToAgent: TypeAlias = State | StoreRequest | Event
+type ToWorker = Settings | Promote | StoreReply | Stop | Verify | Freeze | Thaw
+type ToAgent = State | StoreRequest | Event
 
 
 def encode_line(message: ToWorker | ToAgent) -> bytes:

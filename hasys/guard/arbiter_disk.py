@@ -19,7 +19,7 @@ import zlib
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from hasys.config import NodeConfig
 from hasys.config.arbiter import DISK
@@ -289,7 +289,7 @@ class DiskRoundRunner:
         return DiskRound(block, read_started, self._device.read(self._slot.node), self._device.read(self._slot.peer))
 
 
-ArbiterWorker: TypeAlias = WorkerThread[ClaimBlock | None, DiskRound | Refused]
+type ArbiterWorker = WorkerThread[ClaimBlock | None, DiskRound | Refused]
 """A worker that writes the block, if there is one, reads both blocks, and then calls back.
 
 A fence device could implement the same interface.

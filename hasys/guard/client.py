@@ -15,7 +15,7 @@ import dataclasses
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import anyio
 from anyio.streams.memory import MemoryObjectReceiveStream
@@ -94,7 +94,7 @@ class StopRequested:
     group: str
 
 
-GuardEvent: TypeAlias = (
+type GuardEvent = (
     Permitted | Revoked | LeaseValidityChanged | OverrideStarted | OverrideEnded | FenceReportAvailable | StopRequested
 )
 EVENT_TYPES: Mapping[str, type[GuardEvent]] = {

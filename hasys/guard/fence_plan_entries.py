@@ -4,7 +4,7 @@ import ipaddress
 import re
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Any, TypeAlias
+from typing import Any
 
 from hasys.guard import json_fields
 from hasys.guard.json_fields import BadMessage
@@ -165,10 +165,10 @@ class RelayEntry:
         return Address(self.interface, self.address)
 
 
-FarmEntry: TypeAlias = SharedAddressEntry | RelayEntry
-AnyAddress: TypeAlias = AddressEntry | SharedAddressEntry | RelayEntry
+FarmEntry = SharedAddressEntry | RelayEntry
+AnyAddress = AddressEntry | SharedAddressEntry | RelayEntry
 """An entry that puts a virtual address on this machine."""
-PlanEntry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | StopEntry | SharedAddressEntry | RelayEntry
+type PlanEntry = AddressEntry | CgroupEntry | MountEntry | FuseEntry | StopEntry | SharedAddressEntry | RelayEntry
 
 
 def parse_address(interface: object, text: object, where: str = "address") -> Address:

@@ -13,7 +13,7 @@ import dataclasses
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
-from typing import Any, TypeAlias
+from typing import Any
 
 from hasys.guard import json_fields
 from hasys.guard.fence_plan_entries import Address, PlanEntry, entry_from_json, parse_address
@@ -242,7 +242,7 @@ class ApplyPolicy:
     """Whether takeovers begin with the next step, so that the policy's arbiter or router must work."""
 
 
-Request: TypeAlias = (
+type Request = (
     Hello
     | FilterAddresses
     | Stores

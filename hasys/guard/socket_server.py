@@ -10,7 +10,7 @@ import socket
 import struct
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from hasys.guard import json_fields, protocol
 from hasys.guard.event_loop import EventLoop
@@ -109,7 +109,7 @@ class Connection:
         self._server.loop.set_writer(self.fileno(), self._write if self._unsent else None)
 
 
-RequestCallback: TypeAlias = Callable[[Connection, Request], Mapping[str, Any] | None]
+type RequestCallback = Callable[[Connection, Request], Mapping[str, Any] | None]
 """Returns the fields of the reply without ``id`` and ``ok``, or None for no reply. May raise :class:`RequestError`."""
 
 

@@ -7,7 +7,7 @@ guard of the next boot. The field names of the report classes are JSON keys.
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import fields, replace
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from hasys.guard.json_fields import is_bounded_integer, message_codes_field, restore_message_codes
 from hasys.model.log_format import escape_to_one_line
@@ -52,8 +52,7 @@ class FenceReport:
 
 OVERRIDE_REPORT_FIELDS = [field.name for field in fields(OverrideReport)]
 """The order of the fields of an override report in the state file. Add new fields only at the end."""
-Report: TypeAlias = OverrideReport | FenceReport
-ReportT = TypeVar("ReportT", OverrideReport, FenceReport)
+type Report = OverrideReport | FenceReport
 MAX_REPORTS = 100
 """The number of reports that are retained, newest first."""
 MAX_TEXT_CHARS, MAX_LEGACY_TEXT_CHARS = 1000, 4096
@@ -91,13 +90,13 @@ def _report_to_json(report: Report) -> dict[str, Any]:
     return values | message_codes_field(*(value for value in values.values() if isinstance(value, str)))
 
 
-def from_json(value: object, kind: type[ReportT]) -> tuple[ReportT, ...]:
+def from_json[ReportT: (OverrideReport, FenceReport)](value: object, kind: type[ReportT]) -> tuple[ReportT, ...]:
     """Parse the valid reports and skip the others, which would block the delivery of later reports."""
     items = value if isinstance(value, list) else []
     return tuple(report for raw in items if (report := _parse_report(raw, kind)) is not None)
 
 
-def _parse_report(raw: object, kind: type[ReportT]) -> ReportT | None:
+def _parse_report[ReportT: (OverrideReport, FenceReport)](raw: object, kind: type[ReportT]) -> ReportT | None:
     if not isinstance(raw, dict):
         return None
     values: dict[str, Any] = {f.name: raw[f.name] for f in fields(kind) if f.name in raw}

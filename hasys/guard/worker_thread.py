@@ -8,15 +8,13 @@ import threading
 from collections import deque
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any
 
 from hasys.config.state import records
 from hasys.guard.event_loop import EventLoop
 from hasys.model.errors import Refused
 from hasys.util.files import ensure_private_directory
 
-RequestT = TypeVar("RequestT")
-ResultT = TypeVar("ResultT")
 _EUCLEAN = 117
 """A corrupt file system. Commands import this module on Windows too, where :mod:`errno` lacks the name."""
 DISK_FAILURE_ERRNOS = frozenset((errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, _EUCLEAN))
@@ -24,7 +22,7 @@ _STACK_BYTES = 256 * 1024
 """The stack size of the thread. It is small because memory is locked and the thread needs little."""
 
 
-class WorkerThread(Generic[RequestT, ResultT]):
+class WorkerThread[RequestT, ResultT]:
     """Runs ``work`` for each request. If ``work`` raises an exception, ``error_result`` turns it into the result."""
 
     def __init__(
@@ -96,7 +94,7 @@ def save(path: Path, content: Mapping[str, Any]) -> None:
         raise
 
 
-FileWriter: TypeAlias = WorkerThread[Mapping[str, Any], OSError | None]
+type FileWriter = WorkerThread[Mapping[str, Any], OSError | None]
 """A worker that writes a file on a disk that may hang. Its result is the error, or None on success."""
 
 

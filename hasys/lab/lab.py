@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import permutations
 from pathlib import Path
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Self
 
 from hasys.lab import registry
 from hasys.lab.addresses import AddressLog
@@ -25,8 +25,6 @@ from hasys.lab.registry import Record
 from hasys.lab.shell import LabError
 from hasys.lab.switch import OBSERVER, Switch, port_name
 from hasys.util.install_hints import install_command
-
-AnyInstrument = TypeVar("AnyInstrument", bound=Instrument)
 
 CLIENT = Spec("client", host=200, networks=1)
 _OBSERVER = Spec(OBSERVER, host=250, networks=1)
@@ -170,7 +168,7 @@ class Lab:
         """Start recording which of ``machines`` hold which of ``addresses``."""
         return self._register(Watch(self.machines[OBSERVER], addresses, [self.machines[name] for name in machines]))
 
-    def _register(self, instrument: AnyInstrument) -> AnyInstrument:
+    def _register[AnyInstrument: Instrument](self, instrument: AnyInstrument) -> AnyInstrument:
         self._instruments.append(instrument)
         return instrument
 

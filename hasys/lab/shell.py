@@ -6,11 +6,8 @@ import subprocess
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from hasys.util.waiting import Attempts
-
-T = TypeVar("T")
 
 _CLONE_NEWNET = 0x40000000
 
@@ -36,7 +33,7 @@ def run(*argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
     return result.stdout
 
 
-def until(condition: Callable[[], T | None], timeout: float, what: str, every: float = 0.02) -> T:
+def until[T](condition: Callable[[], T | None], timeout: float, what: str, every: float = 0.02) -> T:
     """Call ``condition`` every ``every`` seconds until it returns a true value, and return that value.
 
     After ``timeout`` seconds, raises :class:`TimeoutError` with ``what`` and the output of all :data:`TELLERS`.
@@ -47,7 +44,7 @@ def until(condition: Callable[[], T | None], timeout: float, what: str, every: f
     raise TimeoutError("\n".join([f"after {timeout:g} s still waiting for {what}", *(t() for t in TELLERS)]))
 
 
-def in_netns(name: str, function: Callable[[], T]) -> T:
+def in_netns[T](name: str, function: Callable[[], T]) -> T:
     """Call ``function`` in a thread that has entered the network namespace ``name``.
 
     A socket stays in the namespace in which it was created, so any thread can then use a socket that ``function``

@@ -13,7 +13,7 @@ in docs/development/decisions/0047.
 """
 
 from collections.abc import Generator
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from hasys.lease.disk_lock import ClaimBlock, DiskRound
 from hasys.model.value_class import value_class
@@ -58,8 +58,7 @@ class ReadClock:
     """A request for the time on the local clock."""
 
 
-ResultT = TypeVar("ResultT")
-Requests: TypeAlias = Generator[Read | Write | ReadClock, Any, ResultT]
+type Requests[ResultT] = Generator[Read | Write | ReadClock, Any, ResultT]
 """A procedure that yields requests and receives their answers. The caller abandons it when a request fails."""
 
 

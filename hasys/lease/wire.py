@@ -450,7 +450,7 @@ class JsonDecoder:
         rows = []
         for entry in self.bounded_list(value):
             group, *values = self.fixed_length_list(entry, 1 + len(columns))
-            rows.append((self.text(group), *map(operator.call, columns, values)))
+            rows.append((self.text(group), *map(operator.call, columns, values, strict=False)))
         return tuple(rows)
 
     def interface_faults(self, value: object) -> tuple[InterfaceFault, ...]:

@@ -8,9 +8,8 @@ import errno
 import os
 import stat
 from collections.abc import Mapping
-from typing import TypeAlias
 
-Target: TypeAlias = int | str | bytes | os.PathLike[str]
+type Target = int | str | bytes | os.PathLike[str]
 """A descriptor or a path. Pass a descriptor that was opened with ``O_PATH`` as its path in /proc."""
 _LOCAL_XATTRS = ("trusted.hasys.", "trusted.SGI_ACL_", "security.evm")
 """These belong to one inode: the ID in a replica, the second name under which XFS shows an ACL, and a signature."""

@@ -10,12 +10,9 @@ import struct
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import lru_cache
-from typing import TypeVar
 
 from hasys.model import arp
 from hasys.model.arp import ArpClaim
-
-T = TypeVar("T")
 
 _SO_BINDTODEVICE = 25
 _ICMP6_FILTER, _SOL_ICMPV6 = 1, 58
@@ -113,7 +110,7 @@ def _arp_request(target: str, sender: str, mac: bytes) -> bytes:
     return arp.build_frame(arp.REQUEST, mac, source, ipaddress.IPv4Address(target).packed)
 
 
-def _receive_batch(receive: Callable[[], T]) -> Iterator[T]:
+def _receive_batch[T](receive: Callable[[], T]) -> Iterator[T]:
     with suppress(BlockingIOError):
         for _ in range(_MAX_BATCH_FRAMES):
             yield receive()

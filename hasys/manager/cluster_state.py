@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import TypeVar
 
 from hasys.api.client.resumable_watch import event_position
 from hasys.api.schema.adoption_view import is_with_other_manager
@@ -29,7 +28,6 @@ from hasys.model.placement_records import NodeState
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
-_Part = TypeVar("_Part")
 MAX_RECENT_EVENTS = 200
 """The number of recent events that are held in memory for the live stream. The database has all events."""
 INITIAL_EVENTS = 20
@@ -324,7 +322,7 @@ class ClusterState:
             times.append(stored.group.status.phase_since.ToMicroseconds())
         return min(filter(None, times), default=None)
 
-    def _remove_missing_parts(self, parts: dict[str, tuple[int, _Part]], present: set[str]) -> None:
+    def _remove_missing_parts[Part](self, parts: dict[str, tuple[int, Part]], present: set[str]) -> None:
         for name in parts.keys() - present:
             del parts[name]
             self._increment_revision()
@@ -437,9 +435,9 @@ def _describe_replica(replica: api.CopyView) -> str:
     return msg("manager_view.replica_age", "{state}, {age} old", state=replica.state, age=format_duration(replica.age))
 
 
-def _unsent_parts(
-    parts: Mapping[str, tuple[int, _Part]], sent: dict[str, int], removed: MutableSequence[str]
-) -> list[_Part]:
+def _unsent_parts[Part](
+    parts: Mapping[str, tuple[int, Part]], sent: dict[str, int], removed: MutableSequence[str]
+) -> list[Part]:
     """Return the nodes or groups whose revision differs from the one that a browser has received.
 
     Update ``sent``, which holds the received revisions, and add deleted names to ``removed``.

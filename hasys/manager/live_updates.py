@@ -33,7 +33,7 @@ async def stream_updates(
     requester: Requester,
     clock: Callable[[], float],
     annotate: Callable[[pb.Live], None] = lambda _: None,
-) -> AsyncGenerator[pb.Live, None]:
+) -> AsyncGenerator[pb.Live]:
     """Yield updates for a browser indefinitely: first all that its user may see, then only the changes.
 
     ``annotate`` adds further fields to each message.

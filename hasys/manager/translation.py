@@ -5,7 +5,6 @@ The manager works and stores in English. Only a copy of a finished, redacted res
 
 import re
 from collections.abc import Callable
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -17,7 +16,6 @@ LANGUAGE_HEADER = "Hasys-Language"
 LANGUAGE_PARAMETER = "language"
 """Selects the language of the live stream. It is a query parameter, because a browser cannot set WebSocket headers."""
 
-_Message = TypeVar("_Message", bound=Message)
 _KOREAN_CLAUSE_JOINT = re.compile(r"(?:(?<=니다):|(?<=[가-힣]);) (?=[^:;]*[가-힣])")
 """Matches a colon or semicolon between two Korean clauses. A colon before a name or program output does not match."""
 
@@ -32,7 +30,7 @@ def translate_text(text: str, language: str) -> str:
     return _to_korean(text) if language == "ko" else text
 
 
-def translate_response(response: _Message, language: str) -> _Message:
+def translate_response[MessageT: Message](response: MessageT, language: str) -> MessageT:
     """Return a copy with Korean prose if ``language`` is "ko", and otherwise the response itself.
 
     Labels, such as states and event reasons, are not prose. They stay in English because clients compare them.
@@ -40,12 +38,12 @@ def translate_response(response: _Message, language: str) -> _Message:
     return _copy_with_prose(response, _to_korean) if language == "ko" else response
 
 
-def without_message_codes(message: _Message) -> _Message:
+def without_message_codes[MessageT: Message](message: MessageT) -> MessageT:
     """Return a copy of the message without the translation codes of its texts, which no JSON output contains."""
     return _copy_with_prose(message, str.__str__)  # Unlike ``str``, this returns a plain string.
 
 
-def _copy_with_prose(message: _Message, function: Callable[[str], str]) -> _Message:
+def _copy_with_prose[MessageT: Message](message: MessageT, function: Callable[[str], str]) -> MessageT:
     """Replace the prose in a copy, because the message may be part of the state that all users share."""
     copy = type(message)()
     copy.CopyFrom(message)

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 RENAME_PREFIX = b".hasys-rename-"
 """The name prefix of a file that is being renamed from an excluded name to a replicated one. No pattern matches it."""
@@ -33,7 +33,7 @@ EXCLUDED_ROOT: Final = Excluded.CONTENTS
 EXCLUDED: Final = Excluded.ENTIRELY
 """The state of an object that exists only on this node."""
 
-Exclusion: TypeAlias = "ExclusionRules | Excluded | None"
+type Exclusion = ExclusionRules | Excluded | None
 """The state of an object. None means that it is replicated together with everything below it."""
 
 

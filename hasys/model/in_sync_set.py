@@ -14,7 +14,6 @@ fields. They must not change.
 
 from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
-from typing import TypeAlias
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -288,7 +287,7 @@ class GiveBack:
     """The last in-sync set that the node decided or learned of."""
 
 
-Change: TypeAlias = Begin | Add | Drop | Settle | Report | GiveBack
+type Change = Begin | Add | Drop | Settle | Report | GiveBack
 
 
 def apply_change(

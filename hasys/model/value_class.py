@@ -8,13 +8,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, fields
 from functools import total_ordering
 from operator import attrgetter
-from typing import Any, TypeVar, dataclass_transform
-
-_Value = TypeVar("_Value")
+from typing import Any, dataclass_transform
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def value_class(cls: type[_Value]) -> type[_Value]:
+def value_class[Value](cls: type[Value]) -> type[Value]:
     """Return a class that compares, hashes and prints like one with ``@dataclass(frozen=True, slots=True)``.
 
     An assignment to a field is rejected by the type checker, but not at run time.
@@ -37,7 +35,7 @@ def value_class(cls: type[_Value]) -> type[_Value]:
 
 
 @dataclass_transform(frozen_default=True, order_default=True, field_specifiers=(field,))
-def ordered_value_class(cls: type[_Value]) -> type[_Value]:
+def ordered_value_class[Value](cls: type[Value]) -> type[Value]:
     """Return a :func:`value_class` whose instances sort by their fields, as with ``@dataclass(order=True)``."""
     result: Any = value_class(cls)
     read_compared = _tuple_getter([each.name for each in fields(result) if each.compare])

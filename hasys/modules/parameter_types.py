@@ -1,14 +1,13 @@
 """The types of module parameters, and a parser for each type."""
 
 from collections.abc import Callable, Mapping
-from typing import TypeAlias
 
 from hasys.api.schema import string_formats
 from hasys.api.schema.protobuf_time_conversion import parse_duration
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
-Value: TypeAlias = str | int | bool | list[str]
+type Value = str | int | bool | list[str]
 TRUE_WORDS, FALSE_WORDS = ("yes", "true", "on", "y", "예"), ("no", "false", "off", "n", "아니요")
 
 

@@ -40,7 +40,9 @@ class ServiceCheck(Check):
                 # A unit without a process of its own represents other units, as Debian's postgresql.service does.
                 subunits = [name for name in properties["ConsistsOf"].split() if name.endswith(".service")]
                 if result.ok and properties["SubState"] == "exited" and subunits:
-                    failures = map(self._detect_unexpected_exit, subunits, await self._read_properties(*subunits))
+                    failures = map(
+                        self._detect_unexpected_exit, subunits, await self._read_properties(*subunits), strict=False
+                    )
                     return next((failure for failure in failures if failure is not None and not failure.ok), result)
                 return result
             except HasysError as e:  # for example, while systemd re-executes itself

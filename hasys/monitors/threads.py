@@ -5,7 +5,6 @@ cannot make another call until the previous one has returned.
 """
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import anyio
 
@@ -15,8 +14,6 @@ from hasys.util.async_commands import run_abandonable
 
 MAX_THREADS = 64
 """The maximum number of concurrent blocking calls."""
-
-T = TypeVar("T")
 
 
 class PreviousCallHung(HasysError):
@@ -30,7 +27,7 @@ class SerialThreadRunner:
         self._limiter = limiter
         self._is_busy = False
 
-    async def call(self, function: Callable[[], T], label: str) -> T:
+    async def call[T](self, function: Callable[[], T], label: str) -> T:
         """Call ``function`` in a thread. Cancellation abandons the thread.
 
         Raises :class:`PreviousCallHung`, with ``label`` in its message, while an abandoned thread is still running.

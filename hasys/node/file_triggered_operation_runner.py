@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import HasysError, Refused, Unknown
@@ -35,7 +35,7 @@ MAX_FILE_BYTES = 4096
 """Only this many bytes of a command file are read."""
 OPERATION_TIMEOUT_SECONDS = IdleTimeout(90.0)
 """Time to wait for one operation to finish."""
-ClientTask: TypeAlias = Callable[["Client"], Coroutine[Any, Any, None]]
+type ClientTask = Callable[[Client], Coroutine[Any, Any, None]]
 _OperationType = pb.OperationSpec.Type
 
 

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Self, TypeAlias
+from typing import Self
 
 import anyio
 from anyio.abc import TaskGroup
@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 MAX_POLL_SECONDS = 2.0
 """The longest interval between two checks for progress. Work that ends within the first one is never checked."""
 
-ProgressProbe: TypeAlias = Callable[[], Awaitable[str]]
+type ProgressProbe = Callable[[], Awaitable[str]]
 """Describes the progress since its previous call, or returns "" if there was none."""
 
 

@@ -8,7 +8,7 @@ import errno
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 from weakref import WeakValueDictionary
 
 import anyio
@@ -27,8 +27,6 @@ CANCEL_GRACE_SECONDS = 1.0
 """The time to wait for a cancelled call. It suffices if the disk responds."""
 POLL_SECONDS = 0.01
 """The interval between checks whether an abandoned call has returned."""
-
-T = TypeVar("T")
 
 
 class AccessTimeout(TemporaryError, OSError):
@@ -55,7 +53,7 @@ class DiskThreadPool:
         """The time since which new calls have to wait for an abandoned one, or else the present time."""
         return min(self._abandoned.copy().values(), default=anyio.current_time())
 
-    async def run(self, function: Callable[..., T], *arguments: object) -> T:
+    async def run[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Call ``function`` in a thread.
 
         If the call is cancelled while the disk hangs, it is abandoned. Later calls wait for it, because it may still
@@ -97,7 +95,9 @@ _pools: WeakValueDictionary[str, DiskThreadPool] = WeakValueDictionary()
 """The pool of each path that is in use. A thread that hangs keeps its pool here, also beyond the life of its driver."""
 
 
-async def access(path: Path | str, function: Callable[..., T], *arguments: object, timeout: float | None = None) -> T:
+async def access[T](
+    path: Path | str, function: Callable[..., T], *arguments: object, timeout: float | None = None
+) -> T:
     """Call ``function``, which accesses ``path``, in a thread. Raise :class:`AccessTimeout` if it takes too long.
 
     The timeout counts from the start of an earlier call that still hangs. Retries and stops therefore neither wait

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import field, replace
 from enum import Enum, auto
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, TypeAlias
+from typing import TYPE_CHECKING, ClassVar
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -118,7 +118,7 @@ class RelayTarget:
     multicast: bool = False
 
 
-FenceTarget: TypeAlias = (
+type FenceTarget = (
     AddressTarget | CgroupTarget | MountTarget | FuseTarget | StopTarget | SharedAddressTarget | RelayTarget
 )
 """Something that a resource may leave on the machine and that the guard must be able to undo."""

@@ -2,11 +2,11 @@
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import anyio
 
-from hasys.api.schema.kinds.base import Resource, ResourceKind, ResourceT
+from hasys.api.schema.kinds.base import Resource, ResourceKind
 from hasys.comparison.requirements import Requirements
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
     from hasys.resources.systemd_unit.systemctl import Systemctl
 
-_Service = TypeVar("_Service")
-
 
 def switchover_hint(group: str) -> str:
     """Return the advice that ends the reason why a group cannot be drilled."""
@@ -30,7 +28,7 @@ def switchover_hint(group: str) -> str:
     )
 
 
-class ServiceKey(Generic[_Service]):
+class ServiceKey[Service]:
     """Identifies a service that a kind needs once on each node. :mod:`hasys.reconciler.kinds` provides it."""
 
 
@@ -40,13 +38,13 @@ class NodeServices:
     def __init__(self) -> None:
         self._services: dict[ServiceKey[Any], object] = {}
 
-    def __setitem__(self, key: ServiceKey[_Service], service: _Service) -> None:
+    def __setitem__[Service](self, key: ServiceKey[Service], service: Service) -> None:
         self._services[key] = service
 
-    def __getitem__(self, key: ServiceKey[_Service]) -> _Service:
-        return cast(_Service, self._services[key])
+    def __getitem__[Service](self, key: ServiceKey[Service]) -> Service:
+        return cast(Service, self._services[key])
 
-    def get(self, key: ServiceKey[_Service]) -> _Service | None:
+    def get[Service](self, key: ServiceKey[Service]) -> Service | None:
         """Return the service, or None if its kind is not loaded."""
         return self[key] if key in self._services else None
 
@@ -131,7 +129,7 @@ class DrillSandbox:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Implementation(Generic[ResourceT]):
+class Implementation[ResourceT: Resource]:
     """The driver, preflight check and drill behavior of one kind of resource."""
 
     kind: ResourceKind[ResourceT]

@@ -8,7 +8,6 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from hasys.api.schema.kinds import Ref, executing_node_of, group_of, metadata, ref_of
 from hasys.config import SMALL_CLUSTER_MEMBERS
@@ -26,7 +25,6 @@ _VOTERS, _CLUSTER = Ref("Voters", "", ""), Ref("Cluster", "", "")
 
 The other topics are a Node, a Group, a node's ``Groups`` and ``Operations``, and a farm's instances (``Seats``).
 """
-_Item = TypeVar("_Item")
 
 
 @dataclass(slots=True, eq=False)
@@ -89,7 +87,7 @@ class NodeWatches:
             watcher.wakeup.set()
         self._index = None
 
-    async def watch(self, node: str, kinds: Sequence[str] = ()) -> AsyncGenerator[WatchResponse, None]:
+    async def watch(self, node: str, kinds: Sequence[str] = ()) -> AsyncGenerator[WatchResponse]:
         """Stream the objects of the given kinds (all if empty) that concern the node.
 
         The existing objects are sent as ADDED, followed by SYNCED and then by the differences. An object that no longer
@@ -229,7 +227,7 @@ def _nodes_that_may_run_group(group: pb.Group) -> set[str]:
     } - {""}
 
 
-def _move_between_topics(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after: set[Ref]) -> None:
+def _move_between_topics[Item](table: dict[Ref, set[Item]], item: Item, before: set[Ref], after: set[Ref]) -> None:
     """Move an item in an index from the watch topics (subscription keys) in ``before`` to those in ``after``."""
     for topic in before - after:
         table[topic].remove(item)

@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import TypeAlias
 
 from hasys.api.schema.errors import Relist
 from hasys.api.schema.kinds import Ref, group_of, has_labels, ref_of
@@ -33,7 +32,7 @@ One more object may be added, which stays far below the message limit.
 PROGRESS_SECONDS = 15.0
 """Time without a matching change after which a watcher is sent the version that it has reached."""
 
-ObjectPredicate: TypeAlias = Callable[[pb.Object], bool]
+type ObjectPredicate = Callable[[pb.Object], bool]
 """An additional condition that an object must meet."""
 
 

@@ -5,7 +5,7 @@ anyio's own functions wait for a killed process, so one that hangs on a disk wou
 """
 
 from collections.abc import Callable, Hashable
-from typing import TypeVar, TypeVarTuple, Unpack
+from typing import Unpack
 
 import anyio
 import anyio.lowlevel
@@ -16,9 +16,6 @@ from hasys.util.commands import Argv, CommandHung, CommandTimeout, Options, Proc
 
 MAX_OUTPUT_BYTES = 256 * 1024
 """The amount of output that a :class:`CommandRunner` keeps."""
-
-_Result = TypeVar("_Result")
-_Arguments = TypeVarTuple("_Arguments")
 
 
 async def run(
@@ -42,15 +39,15 @@ async def run(
     return result.check() if check else result
 
 
-async def run_abandonable(
-    function: Callable[[*_Arguments], _Result], *arguments: *_Arguments, limiter: anyio.CapacityLimiter | None = None
-) -> _Result:
+async def run_abandonable[*Arguments, ResultT](
+    function: Callable[[*Arguments], ResultT], *arguments: *Arguments, limiter: anyio.CapacityLimiter | None = None
+) -> ResultT:
     """Call a function that may hang in a thread, and leave the thread behind if the task is cancelled.
 
     Such a thread no longer counts toward ``limiter``. From anyio 4.17 on it would, so a few calls to a hung disk would
     keep the agent from doing anything in a thread, even from moving an address.
     """
-    results: list[_Result] = []
+    results: list[ResultT] = []
     errors: list[Exception] = []
 
     is_abandoned = False

@@ -6,11 +6,9 @@ treats it as the normal end of that task, and anyio as the end of all tasks in t
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from hasys.model.errors import HasysError
-
-_Result = TypeVar("_Result")
 
 
 class UnexpectedExit(HasysError):
@@ -23,7 +21,7 @@ def is_task_cancelling() -> bool:
     return task is not None and task.cancelling() > 0
 
 
-async def finish_despite_cancellation(cleanup: Awaitable[_Result]) -> _Result:
+async def finish_despite_cancellation[Result](cleanup: Awaitable[Result]) -> Result:
     """Await the last, bounded step of a command, such as a rollback, and ignore cancellations of the caller meanwhile.
 
     A second Ctrl-C still ends it, because that cancels every task.

@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable
 from functools import lru_cache
 from pathlib import Path
-from typing import TypeVar
 
 from hasys.model import key_generation
 from hasys.model.certificate_names import ca_id
@@ -20,7 +19,6 @@ from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
 from hasys.util.files import read_regular
 
-_Field = TypeVar("_Field")
 EXPIRY_WARNING_SECONDS = 60 * 86_400.0
 """How long before a certificate expires the warnings begin."""
 RENEWAL_SECONDS = 365 * 86_400.0
@@ -116,7 +114,7 @@ def is_same_cluster(ca: Path, other_ca: Path) -> bool:
         return False
 
 
-def _read(certificate: Path, parse: Callable[[bytes], _Field]) -> _Field:
+def _read[Field](certificate: Path, parse: Callable[[bytes], Field]) -> Field:
     try:
         return parse(read_regular(certificate))
     except OSError as e:

@@ -9,12 +9,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import MISSING, Field, fields, is_dataclass
 from functools import cache, partial
 from types import NoneType, UnionType
-from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Any, TypeAliasType, get_args, get_origin, get_type_hints, is_typeddict
 
 from hasys.model.coded_messages import encode_codes, restore_codes
 from hasys.model.errors import HasysError
 
-T = TypeVar("T")
 _TYPE_KEY = "is"
 """The key that holds the wire name of the class, which selects one of several dataclasses."""
 _CODES_KEY = "codes"
@@ -39,7 +38,7 @@ def decode(hint: Any, line: bytes | bytearray | memoryview) -> Any:
     return _decode_value(hint, raw, "")
 
 
-def parser(kind: type[T]) -> Callable[[bytes], T]:
+def parser[T](kind: type[T]) -> Callable[[bytes], T]:
     """Return :func:`decode` for one type."""
     return partial(decode, kind)
 
@@ -86,9 +85,9 @@ def _field_specs(cls: Any) -> tuple[tuple[str, Any, bool], ...]:
 
 
 def _decode_value(hint: Any, raw: Any, path: str, codes: str = "") -> Any:
+    if isinstance(hint, TypeAliasType | UnionType):
+        return _decode_union(_alternatives(hint), raw, path, codes)
     origin, args = get_origin(hint), get_args(hint)
-    if origin in (Union, UnionType):
-        return _decode_union(args, raw, path, codes)
     if (is_dataclass(hint) or is_typeddict(hint)) and isinstance(raw, dict):
         return _decode_dataclass(hint, raw, path)
     if origin in (tuple, list) and isinstance(raw, list):
@@ -100,6 +99,15 @@ def _decode_value(hint: Any, raw: Any, path: str, codes: str = "") -> Any:
     if type(raw) is hint:
         return restore_codes(raw, codes) if hint is str else raw
     raise DecodeError(f"{path or 'the line'}: unexpected value {ascii(raw)[:80]}")
+
+
+def _alternatives(hint: Any) -> tuple[Any, ...]:
+    """Return the types that a hint stands for, with its aliases and unions resolved."""
+    if isinstance(hint, TypeAliasType):
+        return _alternatives(hint.__value__)
+    if isinstance(hint, UnionType):
+        return tuple(each for member in get_args(hint) for each in _alternatives(member))
+    return (hint,)
 
 
 def _decode_union(hints: tuple[Any, ...], raw: Any, path: str, codes: str) -> Any:

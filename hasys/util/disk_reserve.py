@@ -13,7 +13,6 @@ import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 DATA_RESERVE_BYTES, RUN_RESERVE_BYTES = 32 << 20, 1 << 20
 """The sizes of the reserves in the data directory and in the run directory, which takes memory."""
@@ -27,8 +26,6 @@ _BLOCK_BYTES = 4096
 _HEADROOM_BYTES = 1 << 20
 """What a write may need beyond its data. XFS refuses to create a file unless some hundred KiB are free."""
 _INODES_PER_WRITE = 3
-
-T = TypeVar("T")
 
 
 def replenish(parent: Path, size: int) -> None:
@@ -57,7 +54,7 @@ class Borrower:
         self._full_size = 0
         self._freed_files: set[Path] = set()
 
-    def run(self, write: Callable[[], T], size: int = 0) -> T:
+    def run[T](self, write: Callable[[], T], size: int = 0) -> T:
         """Call ``write``, which needs ``size`` bytes. It must be safe to repeat after a lack of space."""
         try:
             return write()

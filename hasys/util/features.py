@@ -11,12 +11,11 @@ Only these tables name the code of a feature:
 
 from collections.abc import Iterable, Iterator
 from importlib import import_module
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
-_Target = TypeVar("_Target")
 _PACKAGE_DEPTHS = {"hasys.features": 3, "hasys.manager": 2}
 
 
@@ -26,13 +25,13 @@ def package_of(module: str) -> str:
     return ".".join(names[: _PACKAGE_DEPTHS.get(".".join(names[:2]), 0)])
 
 
-class Hook(Generic[_Target]):
+class Hook[Target]:
     """An entry of a table: the location ``module:attribute`` of something that is imported on use."""
 
     def __init__(self, location: str) -> None:
         self.module, _, self.attribute = location.partition(":")
 
-    def find(self) -> _Target | None:
+    def find(self) -> Target | None:
         """Return the target, or None if its whole feature is missing. Any other ``ImportError`` is raised."""
         try:
             module = import_module(self.module)
@@ -40,16 +39,16 @@ class Hook(Generic[_Target]):
             if (package := package_of(self.module)) and error.name in (package, package.rpartition(".")[0]):
                 return None
             raise
-        return cast(_Target, getattr(module, self.attribute))
+        return cast(Target, getattr(module, self.attribute))
 
-    def require(self) -> _Target:
+    def require(self) -> Target:
         """Return the target. Raises ``Refused`` if its feature is missing."""
         if (target := self.find()) is None:
             raise missing_feature(package_of(self.module).rpartition(".")[2])
         return target
 
 
-def find_all(hooks: Iterable[Hook[_Target]]) -> Iterator[_Target]:
+def find_all[Target](hooks: Iterable[Hook[Target]]) -> Iterator[Target]:
     """Yield the targets of the features that are installed."""
     return (target for hook in hooks if (target := hook.find()) is not None)
 

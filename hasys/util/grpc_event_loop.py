@@ -3,9 +3,8 @@
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
-_Result = TypeVar("_Result")
 _GRPC_POLLER = "PollerCompletionQueue"
 _MAIN_TASK, _INTERRUPTED_TASK = "hasys-main", "hasys-main-interrupted"
 
@@ -14,10 +13,10 @@ class _Interrupted(BaseException):
     """Carries an interruption out of the event loop, which would stop abruptly on a ``KeyboardInterrupt``."""
 
 
-def run(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
+def run[Result](coroutine: Coroutine[Any, Any, Result]) -> Result:
     """Run the coroutine in a new event loop, as :func:`asyncio.run` does, and return its result."""
 
-    async def main() -> _Result:
+    async def main() -> Result:
         asyncio.get_running_loop().set_exception_handler(_on_loop_exception)
         task = asyncio.current_task()
         assert task is not None

@@ -46,7 +46,7 @@ class SourceSnapshot:
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         loader = self._loaders.get(name)
-        return None if loader is None else spec_from_file_location(name, loader.path, loader=loader)
+        return None if loader is None else spec_from_file_location(name, loader.path, loader=loader)  # type: ignore[arg-type]
 
 
 class _KeptSourceLoader(SourceFileLoader):

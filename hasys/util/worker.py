@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import Concatenate, Generic, ParamSpec, TypeVar
+from typing import Concatenate
 
 import anyio
 
@@ -34,22 +34,18 @@ STALL_SECONDS = 45.0
 CALL_SECONDS = 300.0
 _POLL_SECONDS = 1.0
 
-_State = TypeVar("_State")
-_Result = TypeVar("_Result")
-_Arguments = ParamSpec("_Arguments")
-
 
 class WorkerFailed(HasysError):
     """A call has exceeded a limit, or the child has ended. The message names what it was reading."""
 
 
-class Worker(Generic[_State]):
+class Worker[State]:
     """Calls functions in a child, one at a time. Their first argument is the object that ``create`` returns there.
 
     Functions, arguments and results must be picklable. After :class:`WorkerFailed`, the next call gets a new object.
     """
 
-    def __init__(self, create: Callable[[], _State]) -> None:
+    def __init__(self, create: Callable[[], State]) -> None:
         self.cpu_seconds = 0.0
         """The CPU time of all calls that have returned."""
         self._create = create
@@ -57,22 +53,22 @@ class Worker(Generic[_State]):
         self._lock = threading.Lock()
         self._limiter = anyio.CapacityLimiter(1)  # A call must not use up the threads that the drivers need.
 
-    async def run(
+    async def run[**Arguments, Result](
         self,
-        function: Callable[Concatenate[_State, _Arguments], _Result],
-        *args: _Arguments.args,
-        **kwargs: _Arguments.kwargs,
-    ) -> _Result:
+        function: Callable[Concatenate[State, Arguments], Result],
+        *args: Arguments.args,
+        **kwargs: Arguments.kwargs,
+    ) -> Result:
         """Like :meth:`call`, for an event loop. A call that is cancelled continues in the child."""
         call = partial(self.call, function, *args, **kwargs)
         return await run_abandonable(call, limiter=self._limiter)
 
-    def call(
+    def call[**Arguments, Result](
         self,
-        function: Callable[Concatenate[_State, _Arguments], _Result],
-        *args: _Arguments.args,
-        **kwargs: _Arguments.kwargs,
-    ) -> _Result:
+        function: Callable[Concatenate[State, Arguments], Result],
+        *args: Arguments.args,
+        **kwargs: Arguments.kwargs,
+    ) -> Result:
         """Return the result of a function, or raise its exception or :class:`WorkerFailed`. This blocks."""
         with self._lock:
             if self._child is not None and self._child.has_exited():
@@ -80,7 +76,7 @@ class Worker(Generic[_State]):
                 self._child = None
             self._child = self._child or _Child()
             reply = self._child.exchange(pickle.dumps((self._create, function, args, kwargs)))
-            result: _Result
+            result: Result
             result, error, cpu_seconds, records = pickle.loads(reply)  # noqa: S301  # It comes from our own child.
             self.cpu_seconds += cpu_seconds
         for name, level, text in records:

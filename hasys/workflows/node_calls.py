@@ -6,7 +6,7 @@ Each call is an operation of type Run, so it appears in the history. All except 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.node_steps.base import Reply, StepCall
+from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.node_steps.replies import read_reply, read_text
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration
@@ -50,7 +50,7 @@ class ReplyLost(CallError, Unknown):
     """The step has run, but its reply is too large, missing or invalid."""
 
 
-async def call_step(
+async def call_step[Reply](
     cluster: Client,
     node: str,
     call: StepCall[Reply],

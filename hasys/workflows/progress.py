@@ -2,12 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import TimedOut
-
-_Result = TypeVar("_Result")
 
 ProgressCallback = Callable[[str], None]
 """Receives one line of English text for the user. The wording is not a stable interface."""
@@ -42,7 +39,7 @@ class Heartbeat:
         self._on_progress(line)
         self._restart()
 
-    async def during(self, work: Awaitable[_Result]) -> _Result:
+    async def during[Result](self, work: Awaitable[Result]) -> Result:
         """Await ``work``, which must not prompt the user."""
         loop = asyncio.get_running_loop()
         timer: asyncio.TimerHandle
@@ -69,7 +66,7 @@ class Heartbeat:
             self._restart = lambda: None
 
 
-async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pending: Callable[[], str]) -> _Result:
+async def with_timeout[Result](timeout: float, work: Awaitable[Result], describe_pending: Callable[[], str]) -> Result:
     """Await ``work`` for at most ``timeout`` seconds, then raise :class:`TimedOut` with the text of
     ``describe_pending``.
     """

@@ -56,7 +56,7 @@ REQUESTS: list[protocol.Request] = [
 
 
 def test_every_request_has_a_golden_line() -> None:
-    assert {type(request) for request in REQUESTS} == set(get_args(protocol.Request))
+    assert {type(request) for request in REQUESTS} == set(get_args(protocol.Request.__value__))
 
 
 def test_requests_encode_to_golden_lines() -> None:

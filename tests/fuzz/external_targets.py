@@ -9,7 +9,7 @@ import zlib
 from collections.abc import Coroutine
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from hasys.api.client.caller_certificate_identity import Authenticator
 from hasys.api.schema import manifest
@@ -35,7 +35,6 @@ from hasys.v1 import objects_pb2 as pb
 from tests.fuzz import samples, scratch
 from tests.support.guard.fakes import FakeFileWriter, GuardHarness
 
-_T = TypeVar("_T")
 ARBITER_SLOT = arbiter_disk.ArbiterSlot(Path("/dev/sdx"), "c1", "n1", "n2")
 
 
@@ -225,12 +224,12 @@ async def _metrics_page() -> bytes:
     return b"hasys_up 1\n"
 
 
-def _run_without_waiting(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def _run_without_waiting[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine that must not suspend, because all of its input is available."""
     try:
         coroutine.send(None)
     except StopIteration as e:
-        return cast(_T, e.value)
+        return cast(T, e.value)
     coroutine.close()
     raise AssertionError("waits though nothing more can come")
 

@@ -3,12 +3,10 @@
 import os
 import re
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from tests.sim.grants.world import Violation
 
 SEED_MULTIPLIER = int(os.environ.get("HASYS_TIMES") or 1)
-VariantT = TypeVar("VariantT")
 
 
 def seed_range(count: int) -> range:
@@ -16,7 +14,7 @@ def seed_range(count: int) -> range:
     return range(count * SEED_MULTIPLIER)
 
 
-def assert_caught(
+def assert_caught[VariantT](
     run: Callable[[int, VariantT], object],
     mutated: VariantT,
     correct: VariantT,

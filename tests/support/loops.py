@@ -3,9 +3,6 @@
 import asyncio
 from collections.abc import Callable
 from contextvars import Context
-from typing import TypeVarTuple
-
-Arguments = TypeVarTuple("Arguments")
 
 
 class GrpcTolerantLoop(asyncio.SelectorEventLoop):
@@ -18,7 +15,7 @@ class GrpcTolerantLoop(asyncio.SelectorEventLoop):
     The drawback is that a test does not learn about gRPC calls that it left in flight when its loop closed.
     """
 
-    def call_soon_threadsafe(
+    def call_soon_threadsafe[*Arguments](
         self, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
     ) -> asyncio.Handle:
         if self.is_closed() and getattr(callback, "__name__", "") == "_handle_callback_wrapper":

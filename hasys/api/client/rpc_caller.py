@@ -5,7 +5,7 @@ import os
 import secrets
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import replace
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 from urllib.parse import quote
 
 import grpc
@@ -41,8 +41,6 @@ _RETRYABLE_CODES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNKNOWN, grpc.S
 
 Only an UNAVAILABLE that says so guarantees that the request was not applied.
 """
-
-ResponseT = TypeVar("ResponseT", bound=Message)
 
 
 Metadata = tuple[tuple[str, str], ...]
@@ -121,7 +119,7 @@ class ServerPool:
             server.close_tunnel()
             self._closing |= server.closing
 
-    async def call(
+    async def call[ResponseT: Message](
         self,
         path: str,
         request: Message,
@@ -221,7 +219,9 @@ class ServerPool:
             else TimedOut(msg("api_client.timed_out", "no server responded within {seconds:g} s", seconds=timeout))
         )
 
-    async def stream(self, path: str, request: Message, response: type[ResponseT]) -> AsyncGenerator[ResponseT, None]:
+    async def stream[ResponseT: Message](
+        self, path: str, request: Message, response: type[ResponseT]
+    ) -> AsyncGenerator[ResponseT]:
         """Yield the responses of one stream from one server. The stream is not resumed if the connection breaks."""
         server = await self.find()
         call = server.stream(path, response)(request, metadata=self.metadata)
@@ -239,7 +239,7 @@ class ServerPool:
         finally:
             call.cancel()
 
-    async def follow(
+    async def follow[ResponseT: Message](
         self,
         path: str,
         request: Callable[[], Message],
@@ -248,7 +248,7 @@ class ServerPool:
         best: Callable[[ResponseT], bool] = lambda _: True,
         quiet: float | None = None,
         on_open: Callable[[bool], None] = lambda _: None,
-    ) -> AsyncGenerator[ResponseT, None]:
+    ) -> AsyncGenerator[ResponseT]:
         """Yield the responses of an endless stream, reopening it whenever it breaks.
 
         ``relist`` is called when the next request must ask for the full state. If a response fails the ``best`` test,

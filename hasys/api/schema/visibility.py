@@ -7,7 +7,7 @@ It runs when data is read, so it also covers what earlier versions stored. Its a
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache, cached_property
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
@@ -26,8 +26,6 @@ from hasys.api.schema.redaction import (
 from hasys.api.schema.visible_fields import JOINT_REASONS, PUBLIC_REASONS, VISIBLE_FIELDS, WHOLE_MESSAGES, Fields
 from hasys.model.coded_messages import NODE_TEXT
 from hasys.v1 import objects_pb2 as pb
-
-_Message = TypeVar("_Message", bound=Message)
 
 
 @dataclass
@@ -81,7 +79,7 @@ class Visibility:
         # A user who may drain a node must be able to follow that operation.
         return self.can_view(spec.group) or (not spec.group and spec.actor == self.actor)
 
-    def filtered(self, message: _Message, *, is_of_group: bool = False) -> _Message:
+    def filtered[MessageT: Message](self, message: MessageT, *, is_of_group: bool = False) -> MessageT:
         """Return a copy of an allowed message without the parts that the user may not see.
 
         ``is_of_group`` says that the whole message belongs to one group, like those in ``WHOLE_MESSAGES``.
@@ -91,7 +89,9 @@ class Visibility:
             pass
         return result
 
-    def filter_into(self, result: _Message, message: _Message, *, is_of_group: bool = False) -> Iterator[None]:
+    def filter_into[MessageT: Message](
+        self, result: MessageT, message: MessageT, *, is_of_group: bool = False
+    ) -> Iterator[None]:
         """Like :meth:`filtered`, but in short steps between which the caller can do other work."""
         result.CopyFrom(message)
         result.DiscardUnknownFields()  # A newer version wrote them, so their audience is unknown.

@@ -6,7 +6,6 @@ The parser's cost is bounded: it rejects aliases and tags, limits depth and size
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 import yaml
 
@@ -87,7 +86,7 @@ class YamlList:
     items: list[YamlValue] = field(default_factory=list)
 
 
-YamlValue: TypeAlias = Scalar | YamlMapping | YamlList
+type YamlValue = Scalar | YamlMapping | YamlList
 
 
 @dataclass(slots=True)

@@ -12,7 +12,7 @@ import os
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -65,7 +65,6 @@ MAX_CONCURRENT_HELPERS = 2
 LOG_CHUNK_BYTES = 64 * 1024
 """The amount of log text read for one response."""
 
-_Result = TypeVar("_Result")
 
 _REFUSAL_SECONDS = 0.8
 """A refused certificate fails a connection within this time. A machine that is off fails it only after a second."""
@@ -196,7 +195,7 @@ class NodesService:
         """Return the metadata of an OCF resource agent on this machine. Raise ``NotFound`` if it is not installed."""
         return await self._inspect_ocf_agents(call, lambda: describe_agent(self._config.name, request))
 
-    async def _inspect_ocf_agents(self, call: CallContext, inspect: Callable[[], _Result]) -> _Result:
+    async def _inspect_ocf_agents[Result](self, call: CallContext, inspect: Callable[[], Result]) -> Result:
         call.caller.require_admin(msg("permission.read_ocf_agents", "read the OCF agents of nodes"))
         self._refuse_if_shared()
         if IS_WINDOWS:

@@ -4,7 +4,6 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
-from typing import TypeVar
 
 from hasys.api.schema import group_backups
 from hasys.api.schema.cluster_timing import check_watchdogs, complete_timing
@@ -66,7 +65,6 @@ PROBE_WAIT_SECONDS = 3.5
 """The time for which the nodes' address probes are waited for. It leaves room within a client's default timeout."""
 MAX_CONFLICT_ATTEMPTS = 5
 """How often a write is attempted if the state keeps changing between the read and the commit."""
-_ResponseT = TypeVar("_ResponseT")
 
 
 class ResourcesService:
@@ -585,9 +583,9 @@ class ResourcesService:
         return ReportContext(self._writer.name, delay)
 
 
-async def retry_write_on_errors(
-    write: Callable[[int], Awaitable[_ResponseT]], *retryable: type[HasysError]
-) -> _ResponseT:
+async def retry_write_on_errors[ResponseT](
+    write: Callable[[int], Awaitable[ResponseT]], *retryable: type[HasysError]
+) -> ResponseT:
     """Call ``write`` with the attempt number, and retry on the given errors.
 
     ``write`` must reread the state each time.

@@ -5,17 +5,15 @@ part last changed. Each stream remembers the number of the last status that it s
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from google.protobuf.message import Message
 
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 
-MessageT = TypeVar("MessageT", bound=Message)
 
-
-class VersionedPart(NamedTuple, Generic[MessageT]):
+class VersionedPart[MessageT: Message](NamedTuple):
     """One part of the cluster status, with the sequence number of the status in which it last changed.
 
     A part is a node, a node's metrics or a group.
@@ -48,7 +46,7 @@ class StatusSnapshot:
         self.metrics = self._assign_part_versions(self.metrics, metrics)
         self.groups = self._assign_part_versions(self.groups, ((group.name, group) for group in status.groups))
 
-    def _assign_part_versions(
+    def _assign_part_versions[MessageT: Message](
         self, before: Mapping[str, VersionedPart[MessageT]], current: Iterable[tuple[str, MessageT]]
     ) -> dict[str, VersionedPart[MessageT]]:
         parts = {}

@@ -14,7 +14,6 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema.errors import ElevationRequired, Invalid
@@ -42,8 +41,6 @@ _ID_ALPHABET, _ID_LENGTH = "abcdefghjkmnpqrstuvwxyz23456789", 6
 """An ID is typed from a screen, so it has no characters that look alike."""
 _VALID_ID = re.compile(f"[{_ID_ALPHABET}]{{{_ID_LENGTH}}}")
 _VALID_FILE_NAME = re.compile(r"\w[\w.+ -]{0,79}")
-
-_Result = TypeVar("_Result")
 
 
 class TasksService:
@@ -178,10 +175,10 @@ class TasksService:
 
         return may_see
 
-    async def _in_thread(self, function: Callable[[], _Result]) -> _Result:
+    async def _in_thread[Result](self, function: Callable[[], Result]) -> Result:
         """Run a function that uses the task files. The lock is held in the thread, which outlives a cancelled call."""
 
-        def run() -> _Result:
+        def run() -> Result:
             with self._lock:
                 try:
                     return function()

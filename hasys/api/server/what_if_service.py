@@ -3,7 +3,6 @@
 import asyncio
 import math
 from collections.abc import Callable, Iterable, Mapping
-from typing import TypeVar
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
@@ -23,8 +22,6 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-_EventT = TypeVar("_EventT")
-_ResultT = TypeVar("_ResultT")
 _MOVE, _FAILOVER = "MoveStarted", "FailoverStarted"
 """The event reasons that start a graceful move and a forced one."""
 _SETTLE_SECONDS = 2.0
@@ -99,9 +96,9 @@ class WhatIfService:
                 return settled
             await asyncio.sleep(min(wait, _SETTLE_SECONDS / 4))
 
-    async def _simulate(
-        self, simulate: Callable[[_EventT, ClusterView], _ResultT], event: _EventT, view: ClusterView
-    ) -> _ResultT:
+    async def _simulate[EventT, ResultT](
+        self, simulate: Callable[[EventT, ClusterView], ResultT], event: EventT, view: ClusterView
+    ) -> ResultT:
         """Run a simulation in a thread, one at a time.
 
         With a thousand groups it takes a second, and the event loop has to send heartbeats.

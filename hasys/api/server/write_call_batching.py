@@ -10,7 +10,6 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
 from math import inf
-from typing import TypeVar
 
 MAX_UNBATCHED_CALLS = 3
 """Up to this many concurrent calls are served without waiting."""
@@ -22,8 +21,6 @@ MAX_BATCH_CALLS = 32
 """The size limit of a batch. The next batch gathers while this one is written to disk."""
 SLICE_SECONDS = 0.02
 """How long calls are started without yielding to the event loop, which also has to send heartbeats."""
-
-_ResponseT = TypeVar("_ResponseT")
 
 
 class WriteBatcher:
@@ -40,7 +37,7 @@ class WriteBatcher:
         """The end of the current time slice."""
         self._slice_scheduled = False
 
-    async def run(self, serve: Callable[[], Awaitable[_ResponseT]]) -> _ResponseT:
+    async def run[ResponseT](self, serve: Callable[[], Awaitable[ResponseT]]) -> ResponseT:
         """Run the write handler ``serve`` immediately or with the next batch of writes, and return its result."""
         self._calls += 1
         try:

@@ -1,12 +1,13 @@
 """``hasys maintenance``: start, end and list the maintenance mode of groups and nodes."""
 
+from collections.abc import Callable
 from datetime import datetime
 
 import click
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import DurationParam, run_with_client
-from hasys.cli.cluster_context_selection import CommandFunction, context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands import operations
 from hasys.cli.commands.operations import format_outcome, reword_operation_errors
 from hasys.cli.difference_warnings import differences_yes_option
@@ -31,7 +32,7 @@ def _complete_target(ctx: click.Context, parameter: click.Parameter, incomplete:
     return [name for name in fetch_object_names(ctx, ("Group", "Node")) if name.startswith(incomplete)]
 
 
-def _target_options(command: CommandFunction) -> CommandFunction:
+def _target_options[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     target = click.argument("target", metavar="GROUP|NODE", shell_complete=_complete_target)
     return target(operations.operation_options(command))
 

@@ -2,7 +2,7 @@
 
 import contextlib
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 
 import click
@@ -15,7 +15,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, format_elapsed, nanoseconds
 from hasys.api.schema.unfinished_commands import NAME_PREFIX
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_even_alone, run_with_client, timeout_option
-from hasys.cli.cluster_context_selection import CommandFunction, context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.difference_warnings import confirm_planned_move, differences_yes_option
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
@@ -62,7 +62,9 @@ job_wait_option = click.option(
 )
 
 
-def operation_options(command: CommandFunction, default_timeout: str = _DEFAULT_TIMEOUT) -> CommandFunction:
+def operation_options[CommandFunction: Callable[..., object]](
+    command: CommandFunction, default_timeout: str = _DEFAULT_TIMEOUT
+) -> CommandFunction:
     """Add the options that all operations share: ``--reason``, ``--dry-run``, ``--timeout`` and ``--context``."""
     reason = click.option(
         "--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history."

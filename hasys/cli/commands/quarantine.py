@@ -5,7 +5,7 @@ Except for ``resolve``, the commands read the node's own index and need neither 
 
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
@@ -16,7 +16,7 @@ from rich.text import Text
 
 from hasys.api.schema.diverged_writes import describe_writes, list_unresolved
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.cluster_context_selection import CommandFunction, context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.feature_table import KEEP_QUARANTINED
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_message, print_table
@@ -32,7 +32,7 @@ COMPLETE, INCOMPLETE, MISSING = "Complete", "Incomplete", "Missing"
 """The states of an entry. The data of a missing entry was removed by hand, or its disk is not mounted."""
 
 
-def _config_option(command: CommandFunction) -> CommandFunction:
+def _config_option[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     return click.option(
         "--config", "config", type=click.Path(path_type=Path), metavar="FILE",
         help="The member's node.yaml. Default: this machine's, in /etc/hasys.",

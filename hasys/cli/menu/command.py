@@ -12,7 +12,6 @@ import termios
 import unicodedata
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -35,7 +34,6 @@ from hasys.node.installation.systemd_unit_installer import is_service_installed,
 from hasys.util import systemd
 from hasys.v1 import api_pb2 as api
 
-_Item = TypeVar("_Item")
 _BACK = msg("menu.back", "Back")
 _NOT_CONFIRMED = msg("cli.not_confirmed", "not confirmed; nothing was done")
 
@@ -316,7 +314,7 @@ def _require_yes(question: str) -> None:
         raise Refused(_NOT_CONFIRMED)
 
 
-def _choose(options: Sequence[tuple[str, _Item]], leave: str = _BACK) -> _Item | None:
+def _choose[Item](options: Sequence[tuple[str, Item]], leave: str = _BACK) -> Item | None:
     """Show numbered options, and return the value of the chosen one, or None if the operator leaves."""
     values = {str(number): value for number, (_, value) in enumerate(options, 1)}
     for number, label in (*enumerate((label for label, _ in options), 1), (0, leave)):

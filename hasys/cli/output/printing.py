@@ -6,7 +6,6 @@ import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import TypeAlias
 
 import click
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -16,14 +15,13 @@ from rich.text import Text
 
 from hasys.api.schema.displayed_status import effective_role
 from hasys.api.schema.protobuf_time_conversion import format_time
-from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.tables import MESSAGE_INDENT, Pasteable, Table, TableLayout, wrap_text
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
 from hasys.model.terms import standard_term
 from hasys.v1.api_pb2 import MemberView, NodeView
 
-TimeFormatter: TypeAlias = Callable[[Timestamp], str]
+type TimeFormatter = Callable[[Timestamp], str]
 
 _GOOD, _CHANGING, _BAD, _INACTIVE = "green", "yellow", "bold red", "dim"
 _STYLES = {
@@ -45,7 +43,9 @@ _UNLIMITED_WIDTH = 100_000
 """The console width that is used when the output is not a terminal, so that no line is wrapped."""
 
 
-def output_option(*formats: str) -> Callable[[CommandFunction], CommandFunction]:
+def output_option[CommandFunction: Callable[..., object]](
+    *formats: str,
+) -> Callable[[CommandFunction], CommandFunction]:
     """Return the ``-o FORMAT`` option. The first format is the default."""
     return click.option(
         "-o", "--output", type=click.Choice(formats), default=formats[0], show_default=True, help="Output format."
@@ -82,7 +82,7 @@ def format_short_time(value: Timestamp, now: datetime) -> str:
     return f"{local:%m-%d %H:%M}" if abs(now - local) < _HALF_A_YEAR else f"{local:%Y-%m-%d}"
 
 
-def exact_times_option(command: CommandFunction) -> CommandFunction:
+def exact_times_option[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     """Add the ``--exact`` option to a command."""
     help_text = "Show times in UTC with milliseconds, as in JSON. By default, a terminal shows local time."
     return click.option("--exact", is_flag=True, help=help_text)(command)

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from hasys.config.state import damage_notices
 from hasys.config.state.damage_notices import Consequence
@@ -23,8 +23,6 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util.disk_reserve import Borrower
 from hasys.util.files import read_untrusted, replace_file, staging_files, sync_directory
-
-T = TypeVar("T")
 
 _SEAL = re.compile(rb"(?:\t[ \t]{8}){8}")
 """Eight bytes, each written as a tab and eight bits, which are spaces or tabs.
@@ -120,7 +118,7 @@ def remove(path: Path, *, durable: bool = True) -> None:
                 sync_directory(path.parent)
 
 
-def read(
+def read[T](
     path: Path, parse: Callable[[bytes], T], if_removed: IfRemoved = IfRemoved.RESTORE, *, is_writer: bool = False
 ) -> T | None:
     """Return the parsed content of a record, or None if there is none. Raise :class:`Damaged` or ``OSError``.
@@ -153,7 +151,7 @@ def read(
     return value
 
 
-def read_or_refuse(path: Path, parse: Callable[[bytes], T], if_removed: IfRemoved = IfRemoved.RESTORE) -> T | None:
+def read_or_refuse[T](path: Path, parse: Callable[[bytes], T], if_removed: IfRemoved = IfRemoved.RESTORE) -> T | None:
     """Like :func:`read`, but raise :func:`refusal` instead of :class:`Damaged`."""
     try:
         return read(path, parse, if_removed)
@@ -212,7 +210,7 @@ def _verify(data: bytes | None, copy_data: bytes | None) -> bytes:
     return data
 
 
-def _restore(path: Path, parse: Callable[[bytes], T], copy_data: bytes | None, error: Exception) -> T:
+def _restore[T](path: Path, parse: Callable[[bytes], T], copy_data: bytes | None, error: Exception) -> T:
     """Replace a damaged file with its copy, and return the parsed content."""
     if copy_data is not None and (copy := _unseal(copy_data)) is not None:
         with suppress(Exception):  # If the content was wrong from the start, the copy is no better.

@@ -6,11 +6,11 @@ Objects are identified by inode, so a set needs no paths, stays valid when they 
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 from hasys.directories.protocol.storage_interfaces import EXTENT_BYTES, RESYNC_PAGE_BYTES
 
-Key: TypeAlias = int
+type Key = int
 """An inode number and a file type. A new object that gets the key of a deleted one counts as a change of that one."""
 NO_TAIL = 1 << 63
 _MAX_RANGE_BYTES = 1 << 30

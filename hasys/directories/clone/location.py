@@ -9,14 +9,12 @@ import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.removal import remove_tree
 from hasys.directories.paths import BACKUP_WORKSPACE
 from hasys.directories.storage import bind_mounts, standby_read_only_mount
 
-T = TypeVar("T")
 BACKUP_SUBDIR = f"{BACKUP_WORKSPACE}/files"
 WANTED = "wanted"
 """A clone process gives up when this file disappears from its workspace."""
@@ -25,7 +23,7 @@ COMPLETE = "complete"
 DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-def run_uncovered(path: str, job: Callable[[], T]) -> T:
+def run_uncovered[T](path: str, job: Callable[[], T]) -> T:
     """Run a function for which ``path`` is the directory on disk, and not the view or the worker's file system."""
 
     def run() -> T:

@@ -3,7 +3,6 @@
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from hasys.util import dataclass_json
 
@@ -81,7 +80,7 @@ class CloneFailed:
     text: str
 
 
-ToAgent: TypeAlias = FreezeStep | QuiesceStep | CloneReady | CloneFailed
+type ToAgent = FreezeStep | QuiesceStep | CloneReady | CloneFailed
 
 
 def send_to_agent(message: ToAgent) -> None:

@@ -10,9 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from concurrent import futures
 from contextlib import suppress
-from typing import TypeVar
 
-T = TypeVar("T")
 LARGE_FILE_BYTES = 1 << 20
 MIN_FREE_BYTES = 1 << 30
 """With less free space, a file is closed at once, because the worker's own files may need its blocks."""
@@ -57,7 +55,7 @@ def reclaim_space() -> bool:
     return True
 
 
-def with_reclaimed_space(change: Callable[..., T], *arguments: object) -> T:
+def with_reclaimed_space[T](change: Callable[..., T], *arguments: object) -> T:
     """Make a change, and repeat it if it may have lacked space or quota that could be reclaimed."""
     while True:  # Each source of space is soon exhausted.
         try:

@@ -14,7 +14,6 @@ from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
 from itertools import islice
-from typing import TypeAlias
 
 from hasys.directories.fs import prefetch, tree_walk
 from hasys.directories.fs.handle_index import INODE_MASK, HandleIndex, Location
@@ -33,8 +32,8 @@ _NO_ID_BIT = 1 << 63
 """Set in the number under which the index has a directory without an ID. No client has that number."""
 _EXCLUDED_BIT = 1 << 62
 """Set in the numbers of excluded objects, which exist only on this node."""
-_Findings: TypeAlias = Iterator[tuple[int, Location]]
-NodeCallback: TypeAlias = Callable[[Node | None], None]
+type _Findings = Iterator[tuple[int, Location]]
+type NodeCallback = Callable[[Node | None], None]
 
 
 def stable_inode_number(id: ObjectId) -> int:

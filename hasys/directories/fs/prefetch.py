@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
-from typing import TypeAlias
 
 from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
@@ -20,7 +19,7 @@ from hasys.directories.fs.tree import Node
 from hasys.directories.fuse.thread_pool import Threads
 from hasys.linux.syscalls import read_cached
 
-Read: TypeAlias = Callable[[int], object]
+type Read = Callable[[int], object]
 """Reads something of an object, given a descriptor that may have been opened with ``O_PATH``."""
 _PAGE_BYTES = resource.getpagesize()
 _is_path_cached = fs_syscalls.is_path_cached if native.DISABLED_REASON else native.extension.is_path_cached

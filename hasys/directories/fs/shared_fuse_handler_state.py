@@ -4,7 +4,6 @@ import errno
 import os
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeAlias
 
 from hasys.directories.fs.deleted_files import with_reclaimed_space
 from hasys.directories.fs.dirty_pages import DirtyPageFlusher, Pages
@@ -19,7 +18,7 @@ from hasys.directories.protocol.storage_interfaces import Replicator, Touched, T
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS, DiskStore
 from hasys.model.directory_exclusions import EXCLUDED, Excluded
 
-ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
+type ChangeResult = tuple[Sequence[Change], bytes]
 """The changes that a request has made, and the reply for the kernel once every required replica has them."""
 _INVALID_RANGE_ERRNOS = (errno.EFBIG, errno.EOPNOTSUPP)
 """The errors that fallocate(2) reports before it changes any data."""

@@ -26,7 +26,7 @@ class WalkEntry(NamedTuple):
     may_be_directory: bool
 
 
-def walk(top: int, hidden: Collection[bytes] = ()) -> Generator[WalkEntry, None, None]:
+def walk(top: int, hidden: Collection[bytes] = ()) -> Generator[WalkEntry]:
     """Yield all entries below a directory, each directly before its own entries. Raises ``OSError``.
 
     ``hidden`` has the names to skip in ``top`` itself. The walk holds a descriptor for each level, so its memory
@@ -47,7 +47,7 @@ def walk(top: int, hidden: Collection[bytes] = ()) -> Generator[WalkEntry, None,
             level.close()
 
 
-def _entries(parent: int, directory: bytes, depth: int) -> Generator[WalkEntry, None, None]:
+def _entries(parent: int, directory: bytes, depth: int) -> Generator[WalkEntry]:
     try:
         fd = fs_syscalls.open_beneath(parent, directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOATIME)
     except OSError as error:

@@ -3,7 +3,7 @@
 import errno
 import os
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from hasys.directories.fuse.protocol import (
     BUFFER_BYTES,
@@ -17,7 +17,7 @@ from hasys.directories.fuse.protocol import (
     negotiate_init_reply,
 )
 
-Handler: TypeAlias = Callable[[int, int, memoryview, int, int], None]
+type Handler = Callable[[int, int, memoryview, int, int], None]
 """Handles one request, given its unique ID, the node ID, the body after the header, and the caller's UID and GID.
 
 The body stays valid for as long as a view of it exists. An ``OSError`` from the handler becomes the reply.

@@ -9,13 +9,11 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
-from typing import TypeVar
 
 from hasys.directories import native
 from hasys.directories.fuse.async_fsync import AsyncFsync
 from hasys.directories.fuse.thread_pool import ThreadPool
 
-T = TypeVar("T")
 Callback = Callable[[], None]
 
 READABLE, WRITABLE = select.EPOLLIN, select.EPOLLOUT
@@ -74,7 +72,7 @@ class EventLoop:
         if threading.get_ident() != self._thread_id:
             os.eventfd_write(self._wakeup_fd, 1)
 
-    def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
+    def run_in_thread[T](self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """Run a slow job in a thread, and pass its result to ``on_done``. If the job raises, so does :meth:`run`."""
         self._pool.run_in_thread(job, on_done)
 

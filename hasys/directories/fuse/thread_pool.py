@@ -5,17 +5,16 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
-T = TypeVar("T")
-_Job: TypeAlias = "tuple[Callable[[], Any], Callable[[Any], None]]"
-_JobQueue: TypeAlias = "SimpleQueue[_Job | None]"
+type _Job = tuple[Callable[[], Any], Callable[[Any], None]]
+type _JobQueue = SimpleQueue[_Job | None]
 
 
 class Threads(Protocol):
     """Runs jobs outside the event loop."""
 
-    def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
+    def run_in_thread[T](self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """See :meth:`ThreadPool.run_in_thread`."""
 
 
@@ -31,7 +30,7 @@ class ThreadPool:
         self._backlog: deque[_Job] = deque()
         """The jobs that wait for a thread."""
 
-    def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
+    def run_in_thread[T](self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """Run a slow job in a thread, and pass its result to ``on_done`` in the event loop.
 
         The job must not raise. If it does, the event loop raises too, because ``on_done`` would be awaited forever.

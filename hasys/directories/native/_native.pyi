@@ -7,7 +7,7 @@ import ssl
 import threading
 from collections.abc import Callable, Sized
 from types import ModuleType
-from typing import Any, TypeAlias
+from typing import Any
 
 from hasys.directories.fs.tree import Node, Tree
 from hasys.directories.fuse.async_fsync import AsyncFsync
@@ -21,7 +21,7 @@ from hasys.directories.protocol.storage_interfaces import DirEntry
 from hasys.directories.worker.peer_connections import TlsLink
 from hasys.directories.worker.tls_socket import TlsSocket
 
-Files: TypeAlias = tuple[tuple[dict[ObjectId, Node], dict[Node, int], Tree], ...]
+type Files = tuple[tuple[dict[ObjectId, Node], dict[Node, int], Tree], ...]
 
 class Pipe:
     """The fast path for one connection of a :class:`hasys.directories.worker.peer_connections.TlsLink`."""

@@ -6,9 +6,8 @@ according to the primary's clock.
 """
 
 from dataclasses import dataclass
-from typing import TypeAlias
 
-ObjectId: TypeAlias = bytes
+type ObjectId = bytes
 """16 bytes that increase over time: the primary's generation, a random value and a counter (see
 :mod:`hasys.directories.protocol.object_ids`).
 """
@@ -135,4 +134,4 @@ class XattrChanged:
     value: bytes | None
 
 
-Change: TypeAlias = Created | Linked | Removed | Renamed | Written | Allocated | AttributesChanged | XattrChanged
+type Change = Created | Linked | Removed | Renamed | Written | Allocated | AttributesChanged | XattrChanged

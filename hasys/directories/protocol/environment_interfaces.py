@@ -7,7 +7,7 @@ operation fails, the callback is not invoked. The implementation calls :meth:`Pr
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Protocol
 
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.storage_interfaces import ObjectStore
@@ -16,8 +16,8 @@ from hasys.model.in_sync_set import Change, CopySet, ReplicaMetadata
 if TYPE_CHECKING:
     from hasys.directories.protocol.messages import ToReceiver
 
-Callback: TypeAlias = Callable[[], None]
-Buffer: TypeAlias = bytes | bytearray | memoryview
+type Callback = Callable[[], None]
+type Buffer = bytes | bytearray | memoryview
 
 
 @dataclass(frozen=True, slots=True)

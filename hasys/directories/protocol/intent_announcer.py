@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import TypeAlias
 
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import ObjectId
@@ -31,7 +30,7 @@ MAX_PROVISIONAL_RECORDS = 1 << 16
 ROUND_TRIP_SAMPLES = 64
 """After this many announcements, their fastest round trip is compared with the fastest sync of the log."""
 
-_RegionKey: TypeAlias = tuple[ObjectId, int]
+type _RegionKey = tuple[ObjectId, int]
 """A file, and the first extent of a region."""
 
 

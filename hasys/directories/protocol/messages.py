@@ -12,7 +12,6 @@ The order and the types of the fields define the wire format (see :mod:`hasys.di
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum, IntFlag
-from typing import TypeAlias
 
 from hasys.directories.protocol.changes import Change, ObjectId
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
@@ -527,9 +526,9 @@ class ReplicaFailed:
     reason: str
 
 
-ReadAheadRequest: TypeAlias = ReadDataAhead | ReadEntriesAhead | ListAhead
-ResyncReply: TypeAlias = RemainingExtents | ListingReply | CompareReply | PartsReply | EntriesReply | ReadAheadDone
-ToReceiver: TypeAlias = (
+ReadAheadRequest = ReadDataAhead | ReadEntriesAhead | ListAhead
+ResyncReply = RemainingExtents | ListingReply | CompareReply | PartsReply | EntriesReply | ReadAheadDone
+type ToReceiver = (
     Change
     | Hello
     | ExclusionsInUse
@@ -561,7 +560,7 @@ ToReceiver: TypeAlias = (
     | SegmentsDurable
     | Ping
 )
-ToPrimary: TypeAlias = (
+type ToPrimary = (
     IntentRecords
     | HelloReply
     | StaleGeneration
@@ -575,4 +574,4 @@ ToPrimary: TypeAlias = (
     | Alive
     | ReplicaFailed
 )
-Message: TypeAlias = ToReceiver | ToPrimary
+type Message = ToReceiver | ToPrimary

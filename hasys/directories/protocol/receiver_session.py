@@ -93,7 +93,7 @@ from hasys.directories.protocol.wire import pack
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 
-_CHANGE_TYPES = frozenset(get_args(Change))
+_CHANGE_TYPES = frozenset(get_args(Change.__value__))
 _BATCH_TYPES = frozenset(
     (Located, PutObject, Written, AttributesChanged, Allocated, FullListing, AbsentNames, CommitBatch)
 )

@@ -66,7 +66,7 @@ class RemovalLookahead:
         except ApplyError:
             return True
 
-    def _find_unlogged(self, cover: IntentCache, record: IntentRecord) -> Generator[IntentRecord, None, None]:
+    def _find_unlogged(self, cover: IntentCache, record: IntentRecord) -> Generator[IntentRecord]:
         """Yield the unlogged directories below the record's directory, and then those below its ancestors.
 
         Only ancestors that are logged themselves count, because the removal has already changed those.

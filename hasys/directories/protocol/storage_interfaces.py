@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from types import MappingProxyType
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from hasys.directories.protocol.changes import Attributes, Change, ObjectId
 from hasys.model.coded_messages import msg
@@ -23,7 +23,7 @@ RESYNC_PAGE_BYTES = 1 << 12
 SMALL_FILE_BYTES = 1 << 18
 """A file up to this size is compared as part of its directory listing, and is sent in one frame."""
 FINGERPRINT_BYTES = 8
-Fingerprints: TypeAlias = Sequence[tuple[ObjectId, bytes]]
+type Fingerprints = Sequence[tuple[ObjectId, bytes]]
 """The ID and the fingerprint of each of some directory entries."""
 
 
@@ -295,7 +295,7 @@ class TouchedRange:
     length: int
 
 
-Touched: TypeAlias = TouchedDirectory | TouchedRange
+type Touched = TouchedDirectory | TouchedRange
 """The part of a replica that a change is about to modify.
 
 * Adding or removing a name touches its directory. A rename touches both directories.

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from enum import IntEnum
 from types import UnionType
-from typing import Any, Final, TypeAlias, Union, get_args, get_origin, get_type_hints
+from typing import Any, Final, TypeAliasType, get_args, get_origin, get_type_hints
 
 from hasys.directories.protocol import changes, messages
 from hasys.directories.protocol.changes import Written
@@ -222,12 +222,14 @@ class _FrameFieldReader:
         return self.body[start:end]
 
 
-_Encoder: TypeAlias = Callable[[bytearray, Any], None]
-_Decoder: TypeAlias = Callable[[_FrameFieldReader], Any]
+type _Encoder = Callable[[bytearray, Any], None]
+type _Decoder = Callable[[_FrameFieldReader], Any]
 
 
 def _codec_for_type(hint: Any) -> tuple[_Encoder, _Decoder]:
     """Return the encoder and the decoder for values of a type."""
+    if isinstance(hint, TypeAliasType):
+        return _codec_for_type(hint.__value__)
     if hint is bytes:
         return _encode_bytes, _FrameFieldReader.bytes
     if hint is str:
@@ -243,7 +245,7 @@ def _codec_for_type(hint: Any) -> tuple[_Encoder, _Decoder]:
     if is_dataclass(hint):
         return _dataclass_codec(hint)
     origin, args = get_origin(hint), get_args(hint)
-    if origin in (Union, UnionType) and args[1:] == (type(None),):
+    if origin is UnionType and args[1:] == (type(None),):
         return _optional_codec(*_codec_for_type(args[0]))
     if origin is tuple and args[1:] == (...,):
         return _sequence_codec(*_codec_for_type(args[0]))

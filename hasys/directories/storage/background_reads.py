@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
@@ -21,7 +20,6 @@ from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, SMALL_FILE_BYTES, Fingerprints
 from hasys.directories.storage.bulk_io import replicated_names
 
-T = TypeVar("T")
 MAX_RUNNING_READS = 8
 """Enough to keep a disk busy, and few enough to leave most threads to the application's reads."""
 _NAMES_PER_SORT = 2048
@@ -101,7 +99,7 @@ class BackgroundReads:
         birth_time = self._tree.birth_time
         return self._compute(directory, lambda fd: native.extension.fingerprints(fd, list(names), birth_time), on_done)
 
-    def _compute(self, id: ObjectId, compute: Callable[[int], T], on_done: Callable[[T | None], None]) -> None:
+    def _compute[T](self, id: ObjectId, compute: Callable[[int], T], on_done: Callable[[T | None], None]) -> None:
         """Like :meth:`start`, but pass the result of the read to ``on_done``, or None if there is none."""
         inode, result = self._tree.ids[id].inode, list[T]()
 

@@ -12,12 +12,10 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from struct import pack
-from typing import TypeVar
 
 from hasys.linux.procfs import mount_id_at
 from hasys.linux.syscalls import call_libc
 
-T = TypeVar("T")
 _READONLY, _REMOUNT, _BIND, _RECURSIVE, _PRIVATE = 1, 32, 4096, 1 << 14, 1 << 18
 _INHERITED_FLAGS = {os.ST_NOSUID: 2, os.ST_NODEV: 4, os.ST_NOEXEC: 8, 0x2000: 256}
 """The mount(2) flags by statvfs(3) flag that a remount would clear: nosuid, nodev, noexec and nosymfollow."""
@@ -84,7 +82,7 @@ def has_mount_setattr() -> bool:
     return True
 
 
-def in_temporary_namespace(job: Callable[[], T]) -> T:
+def in_temporary_namespace[T](job: Callable[[], T]) -> T:
     """Run a function in a thread that has its own copy of the mount namespace. Raises ``OSError``.
 
     Shared mounts stay shared, so a mount that the function makes on one of them also appears in the original.

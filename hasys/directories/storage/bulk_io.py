@@ -10,7 +10,6 @@ import os
 import stat as modes
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TypeAlias
 
 from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
@@ -26,7 +25,7 @@ from hasys.directories.storage.writeback import Writeback
 from hasys.linux.file_attributes import set_attributes
 from hasys.model.directory_exclusions import EXCLUDED, Excluded, Exclusion, child_exclusion
 
-Xattrs: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
+type Xattrs = tuple[tuple[bytes, bytes], ...]
 PRIVATE_XATTRS = ("trusted.hasys.", "security.selinux")
 """The prefixes of extended attributes that belong to the replica or the node, and are not replicated."""
 _READ_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC

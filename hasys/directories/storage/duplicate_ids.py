@@ -13,7 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import ID_XATTR, RESERVED_NAMES
@@ -45,7 +45,7 @@ class _Owner(NamedTuple):
     inode: int
 
 
-_Visitor: TypeAlias = Callable[[SearchedDirectory, _Owner, bytes], None]
+type _Visitor = Callable[[SearchedDirectory, _Owner, bytes], None]
 
 
 def read_id(path: bytes, inode: int, replica_birth_time: int) -> ObjectId:

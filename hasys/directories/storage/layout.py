@@ -9,7 +9,7 @@ import os
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 from zlib import crc32
 
 from hasys.directories.fs.virtual_root import root_id
@@ -28,7 +28,7 @@ class DirectoryLayout(NamedTuple):
     """That of its ``.hasys``, which differs in a copy of the directory."""
 
 
-Layout: TypeAlias = Mapping[str, DirectoryLayout]
+type Layout = Mapping[str, DirectoryLayout]
 _COMMENT = b"\n# "
 
 

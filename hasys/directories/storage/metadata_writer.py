@@ -3,12 +3,10 @@
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.model.coded_messages import msg
-
-T = TypeVar("T")
 
 
 class MetadataWriter:
@@ -21,7 +19,7 @@ class MetadataWriter:
         self._busy = False
         self._broken = False
 
-    def submit(self, prepare: Callable[[], Callable[[], T]], on_done: Callable[[T], None]) -> None:
+    def submit[T](self, prepare: Callable[[], Callable[[], T]], on_done: Callable[[T], None]) -> None:
         """Queue a write.
 
         When its turn comes, ``prepare`` is called in the event loop and returns the job for the thread. The job may

@@ -9,15 +9,12 @@ from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Generic, TypeVar
 
 from hasys.directories import native
 from hasys.directories.storage.scan_threads import run_tasks
 
 _OPEN_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _NAMES_PER_PART = 1024
-
-S = TypeVar("S")
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +50,7 @@ def read_names(directory: int, wanted: FileFilter | None) -> Iterator[tuple[int,
             yield part
 
 
-class TreeWalk(Generic[S]):
+class TreeWalk[S]:
     """Visits directories. ``S`` is what the visitor knows about a directory."""
 
     def __init__(self, visit: Callable[[int, S], Iterable[tuple[bytes, S]]]) -> None:

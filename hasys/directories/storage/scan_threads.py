@@ -4,14 +4,11 @@ import os
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TypeVar
 
 THREADS = 8
 
-T = TypeVar("T")
 
-
-def run_tasks(tasks: Iterable[T], run: Callable[[T], Iterable[T]]) -> None:
+def run_tasks[T](tasks: Iterable[T], run: Callable[[T], Iterable[T]]) -> None:
     """Run tasks in parallel, together with the further tasks that ``run`` returns, which come first.
 
     The first exception ends the work, and is raised once all threads have stopped.

@@ -63,7 +63,7 @@ class SerialFile:
 
     def store(self, confirmed: Serials, *, durable: bool = True) -> None:
         """Raise the stored numbers. After an error they stay lower, which is safe, until the next call."""
-        serials = Serials(*map(max, self.serials, confirmed))
+        serials = Serials(*map(max, self.serials, confirmed, strict=False))
         if serials == self.serials and not self.is_damaged:
             return
         with suppress(OSError):

@@ -5,13 +5,12 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import Node, Tree
 from hasys.directories.storage import selective_sync
 
-T = TypeVar("T")
 _MAX_RETAINED_FDS = 1000
 """The number of written files that may stay open only for the next sync. Reaching it starts a sync."""
 
@@ -19,7 +18,7 @@ _MAX_RETAINED_FDS = 1000
 class Executor(Protocol):
     """Runs slow operations outside the event loop."""
 
-    def run_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
+    def run_in_thread[T](self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """See :meth:`hasys.directories.fuse.event_loop.EventLoop.run_in_thread`."""
 
     def fsync(self, fd: int, data_only: bool, on_done: Callable[[str], None]) -> None:

@@ -9,13 +9,12 @@ becomes the primary, so every start of the group uses the exclusions in the mani
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeAlias
 
 from hasys.directories.control_protocol import Directory
 from hasys.util import dataclass_json
 from hasys.util.files import replace_file
 
-ExclusionsByDirectory: TypeAlias = Mapping[str, tuple[str, ...]]
+type ExclusionsByDirectory = Mapping[str, tuple[str, ...]]
 
 
 def exclusions_of(directories: Iterable[Directory]) -> ExclusionsByDirectory:

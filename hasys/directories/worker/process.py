@@ -12,7 +12,6 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from hasys.directories import control_protocol, native
 from hasys.directories.control_protocol import Role, Settings, State, ToWorker
@@ -65,8 +64,6 @@ SLOW_INSPECTION_SECONDS = 2.0
 """After this time, the status shows that the replica is being inspected."""
 HANDOVER_SECONDS, AFTER_HANDOVER_SECONDS = 60.0, 3.0
 """How long the disk's queue is kept short at most before a new primary has begun, and then until its first writes."""
-
-T = TypeVar("T")
 
 
 class Worker:
@@ -437,7 +434,7 @@ class Worker:
             self._reported_damage.add(text)
             self._agent.send(control_protocol.Event("ReplicaDamaged", text))
 
-    def _run_open_step_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
+    def _run_open_step_in_thread[T](self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """Run one step of opening the replica in a thread. If it fails, opening the replica is retried."""
 
         def attempt() -> Callable[[], None]:

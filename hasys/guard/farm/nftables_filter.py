@@ -4,7 +4,6 @@ import struct
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from typing import TypeVar
 
 from hasys.guard.address_filter import FilterError
 from hasys.guard.farm import ruleset
@@ -16,8 +15,6 @@ from hasys.guard.nft_elements import ElementOperation, NftElements
 from hasys.linux.netlink import ETHERNET, RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.farm_bucket_sets import BUCKET_COUNT
-
-T = TypeVar("T")
 
 
 class NftFarmFilter:
@@ -185,7 +182,7 @@ class NftFarmFilter:
             raise
 
 
-def _translate_errors(work: Callable[[], T]) -> T:
+def _translate_errors[T](work: Callable[[], T]) -> T:
     try:
         return work()
     except (NftError, OSError) as e:

@@ -10,14 +10,14 @@ import signal
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import NoReturn, TypeAlias
+from typing import NoReturn
 
 from hasys.linux.syscalls import close_from
 
 MAX_LINE_BYTES = 2000
 """The maximum length of a line that the child sends."""
 
-ProgressCallback: TypeAlias = Callable[[str], None]
+type ProgressCallback = Callable[[str], None]
 
 
 class ForkedWorker:

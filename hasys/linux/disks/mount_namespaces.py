@@ -8,12 +8,11 @@ import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeAlias
 
 from hasys.model import mount_table as model_mount_table
 from hasys.model.mount_table import Mount
 
-TableReader: TypeAlias = Callable[[], tuple[Mount, ...]]
+type TableReader = Callable[[], tuple[Mount, ...]]
 
 PROC = Path("/proc")
 _UMOUNT_NOFOLLOW = 8

@@ -15,12 +15,11 @@ import os
 import sys
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from typing import Any, TypedDict, TypeVar
+from typing import Any, TypedDict
 
 from hasys.linux.disks.scsi import ReservationConflict, ScsiError, ScsiPath, Unsupported
 
 _BLKFLSBUF = 0x1261  # linux/fs.h
-_Result = TypeVar("_Result")
 
 
 class Reply(TypedDict, total=False):
@@ -126,7 +125,7 @@ def release(paths: Sequence[ScsiPath], key: int) -> Reply:
     return Reply()
 
 
-def _on_any_path(paths: Sequence[ScsiPath], action: Callable[[ScsiPath], _Result]) -> _Result:
+def _on_any_path[Result](paths: Sequence[ScsiPath], action: Callable[[ScsiPath], Result]) -> Result:
     """Try each path until the action succeeds. Otherwise raise the most informative error."""
     errors = [] if paths else [ScsiError("no path")]
     for path in paths:

@@ -12,7 +12,7 @@ import click
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.node_steps import notifier_steps
-from hasys.api.schema.node_steps.base import Reply, StepCall
+from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.user_roles import Role
 from hasys.cli.cluster_connection import run_with_client
@@ -316,5 +316,5 @@ def _load_authority() -> CertificateAuthority:
     return CertificateAuthority.load(directory)
 
 
-def _call_node(node: str, call: StepCall[Reply]) -> Reply:
+def _call_node[Reply](node: str, call: StepCall[Reply]) -> Reply:
     return run_with_client(lambda cluster: call_step(cluster, node, call, "hasys manager alerts"))

@@ -5,7 +5,7 @@ import logging
 import sqlite3
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import sqlalchemy as sa
 from alembic import command
@@ -18,7 +18,6 @@ from hasys.manager.database.tables import AUDIT_LOG
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
 
-_Result = TypeVar("_Result")
 BUSY_TIMEOUT_SECONDS = 5.0
 """How long a SQLite statement waits for the write lock of another process."""
 
@@ -80,14 +79,14 @@ class Database:
                     )
                 ) from None
 
-    async def transact(self, work: Callable[[sa.Connection], _Result]) -> _Result:
+    async def transact[Result](self, work: Callable[[sa.Connection], Result]) -> Result:
         """Run ``work`` in one transaction and return its result.
 
         Raises ``Unavailable`` if the disk is full or if the database is locked or unreachable.
         """
         return await asyncio.to_thread(self._run_transaction, work)
 
-    def _run_transaction(self, work: Callable[[sa.Connection], _Result]) -> _Result:
+    def _run_transaction[Result](self, work: Callable[[sa.Connection], Result]) -> Result:
         try:
             with self._seal.begin() if self._seal else self._engine.begin() as connection:
                 return work(connection)

@@ -14,7 +14,6 @@ import hashlib
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 import sqlalchemy as sa
 
@@ -30,7 +29,6 @@ from hasys.model.errors import Unavailable
 from hasys.model.event_catalog import Severity
 from hasys.v1 import objects_pb2 as pb
 
-_Item = TypeVar("_Item")
 SEVERITIES = tuple(Severity)
 MATCH_ALL = SearchQuery()
 _EVENT_NAME = re.compile(r"[em][0-9]{1,18}", re.ASCII)
@@ -507,7 +505,7 @@ def _join_terms(terms: Iterable[SearchTerm], separator: str, prefix_marker: str,
     return separator.join(f"{quote}{term.text}{quote}{prefix_marker * term.is_prefix}" for term in terms)
 
 
-def batched(items: Collection[_Item], size: int = _BATCH_SIZE) -> Iterator[list[_Item]]:
+def batched[Item](items: Collection[Item], size: int = _BATCH_SIZE) -> Iterator[list[Item]]:
     """Yield the items in lists that are small enough for one SQL statement."""
     values = list(items)
     yield from (values[start : start + size] for start in range(0, len(values), size))

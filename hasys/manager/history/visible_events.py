@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -29,7 +28,6 @@ from hasys.manager.history.search_index_tokenizer import (
 from hasys.manager.live_updates import GroupFilter
 from hasys.model.event_catalog import Severity
 
-_Message = TypeVar("_Message", bound=Message)
 _BATCH_SIZE = 1_000
 _MAX_RECHECKED_EVENTS = 100_000
 """The maximum number of events that one search matches again."""
@@ -73,7 +71,7 @@ class VisibleEvents:
             return cls(store, filters, (tuple(complete) or _NO_EVENT,))
         return cls(store, filters, ((*complete, *shared), (*complete, *reason_terms(PUBLIC_REASONS))))
 
-    def filtered(self, cluster: str, message: _Message) -> _Message:
+    def filtered[MessageT: Message](self, cluster: str, message: MessageT) -> MessageT:
         """Return an event, or a report on a visible group, without the parts that the user may not see."""
         return self.filters[cluster].filtered(message, is_of_group=True) if cluster in self.filters else message
 

@@ -4,17 +4,14 @@ import asyncio
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
-
-_Result = TypeVar("_Result")
 
 
-async def run_in_thread(work: Callable[[], _Result]) -> _Result:
+async def run_in_thread[Result](work: Callable[[], Result]) -> Result:
     """Run ``work`` in a new daemon thread, and return its result or raise its exception."""
     loop = asyncio.get_running_loop()
-    future: asyncio.Future[_Result] = loop.create_future()
+    future: asyncio.Future[Result] = loop.create_future()
 
-    def settle(result: _Result | None, error: BaseException | None) -> None:
+    def settle(result: Result | None, error: BaseException | None) -> None:
         if future.cancelled():
             return
         if error is not None:

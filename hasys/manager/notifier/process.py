@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from google.protobuf.message import DecodeError
@@ -44,7 +43,6 @@ SYNC_INTERVAL_SECONDS = 1.0
 MANAGER_TIMEOUT_SECONDS = 20.0
 """The manager is reported as unreachable after this long. A restart of the manager takes less time."""
 _TOKEN_FILE, _PEERS_FILE, _SENT_FILE = "notifier.token", "peers", "sent.json"
-_Setting = TypeVar("_Setting", pb.Contact, pb.Rule, pb.SilenceEntry)
 
 
 async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invitation:
@@ -313,10 +311,10 @@ class FallbackNotifier:
                     self._saved[name] = content
 
 
-def _sync_stored_settings(
-    current: Mapping[str, _Setting],
-    desired: Iterable[_Setting],
-    put: Callable[[_Setting], None],
+def _sync_stored_settings[Setting: (pb.Contact, pb.Rule, pb.SilenceEntry)](
+    current: Mapping[str, Setting],
+    desired: Iterable[Setting],
+    put: Callable[[Setting], None],
     delete: Callable[[str], None],
 ) -> list[str]:
     """Store the desired settings and delete all others. Return the IDs of the settings that were added or changed."""

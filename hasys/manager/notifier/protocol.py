@@ -11,7 +11,6 @@ import json
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from cryptography.fernet import Fernet, InvalidToken
 from google.protobuf.message import DecodeError, Message
@@ -21,7 +20,6 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.util.certificate_validity import ORGANIZATION, read_attribute, read_validity
 
-_Message = TypeVar("_Message", bound=Message)
 _INVITATION_PREFIX = "hasys-notifier."
 PEER_PORT = 7444
 """The TCP port on which notifiers query each other."""
@@ -94,7 +92,9 @@ def seal(key: str, message: Message) -> bytes:
     return Fernet(key).encrypt(message.SerializeToString())
 
 
-def unseal(key: str, content: bytes, message_type: type[_Message], max_age: int | None = None) -> _Message | None:
+def unseal[MessageT: Message](
+    key: str, content: bytes, message_type: type[MessageT], max_age: int | None = None
+) -> MessageT | None:
     """Return the message, or None if it was not sealed with this key, or not in the last ``max_age`` seconds."""
     try:
         return message_type.FromString(Fernet(key).decrypt(content, max_age))

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import TypeVar
 
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.prose_fields import set_prose
@@ -31,7 +30,6 @@ from hasys.model.errors import Conflict, NotFound, Refused
 from hasys.model.event_catalog import Severity
 
 _ENTRY_NOT_FOUND = msg("notification.entry_not_found", "this entry no longer exists; reload the page")
-_Entry = TypeVar("_Entry")
 _PAGE_SIZE = 200
 """The maximum number of deliveries in one response."""
 _MAX_ENTRIES = 200
@@ -341,7 +339,7 @@ def _check_entry_count_limit(entries: Mapping[str, object], *, is_new: bool) -> 
         )
 
 
-def _get_entry(entries: Mapping[str, _Entry], key: str) -> _Entry:
+def _get_entry[Entry](entries: Mapping[str, Entry], key: str) -> Entry:
     """Return the entry with this ID. Raises ``NotFound``."""
     if key not in entries:
         raise NotFound(_ENTRY_NOT_FOUND)

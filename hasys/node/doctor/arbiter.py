@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from hasys.config import Member, NodeConfig
@@ -30,7 +29,6 @@ from hasys.model.timing import format_seconds
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding, check_arbiter_disk
 from hasys.util.waiting import Attempts
 
-ResultT = TypeVar("ResultT")
 TIMEOUT_SECONDS = 20.0
 """The time after which the storage counts as hung."""
 LATENCY_SAMPLES = 5
@@ -53,7 +51,7 @@ def lock_lifetime_of(config: NodeConfig) -> float:
     return LOCK_LIFETIME_TTLS * config.policy_ttl
 
 
-def call_with_timeout(name: str, function: Callable[[], ResultT], timeout: float = TIMEOUT_SECONDS) -> ResultT:
+def call_with_timeout[ResultT](name: str, function: Callable[[], ResultT], timeout: float = TIMEOUT_SECONDS) -> ResultT:
     """Call a function that may hang on the storage ``name``. Raise ``Refused`` for a timeout or an ``OSError``."""
     outcome: queue.SimpleQueue[tuple[ResultT] | Exception] = queue.SimpleQueue()
 

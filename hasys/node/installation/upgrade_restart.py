@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import hasys
 from hasys.config import NodeConfig
@@ -42,7 +42,6 @@ from hasys.workflows.progress import ProgressCallback, ignore_progress
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-_Result = TypeVar("_Result")
 TURN_SECONDS = 15.0
 """The length of the time slot in which one member may begin a restart. The next member's turn follows."""
 TURN_MARGIN_SECONDS = 4.0
@@ -295,11 +294,11 @@ def _measure_guard_startup_time() -> float:
     return max(durations)
 
 
-def _query_cluster(config: NodeConfig, query: Callable[[Client], Awaitable[_Result]]) -> _Result:
+def _query_cluster[Result](config: NodeConfig, query: Callable[[Client], Awaitable[Result]]) -> Result:
     """Run ``query`` with a client that has the member's settings and a short timeout, and return its result."""
     from hasys.api.client import Client, from_node_config
 
-    async def connect_and_run() -> _Result:
+    async def connect_and_run() -> Result:
         async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
             return await query(client)
 

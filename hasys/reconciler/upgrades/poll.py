@@ -4,7 +4,6 @@ import logging
 import math
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
-from typing import TypeVar
 
 import anyio
 
@@ -23,7 +22,6 @@ log = logging.getLogger(__name__)
 POLL_SECONDS = 0.25
 """How often the Active looks for another release. No installer announces one, and its migration may follow at once."""
 TIMEOUT_SECONDS, RETRY_SECONDS, RECHECK_SECONDS = 30.0, 2.0, 120.0
-_Result = TypeVar("_Result")
 
 
 class ProgramPoll:
@@ -108,9 +106,9 @@ class ProgramPoll:
         return True
 
 
-async def call(
-    scope: Scope, function: Callable[[Scope], _Result], on_error: Callable[[Exception], None] = lambda _: None
-) -> _Result | None:
+async def call[Result](
+    scope: Scope, function: Callable[[Scope], Result], on_error: Callable[[Exception], None] = lambda _: None
+) -> Result | None:
     """Call a method of the tracker in a thread. Return None if it fails."""
     try:
         return await disk_threads.access(scope.name, function, scope, timeout=TIMEOUT_SECONDS)

@@ -13,7 +13,6 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import anyio
 
@@ -61,7 +60,6 @@ _NOT_STORED = msg(
 )
 
 SaveFile = Callable[[api_pb2.SaveFileRequest], Awaitable[None]]
-_Result = TypeVar("_Result")
 
 
 class ConfigFileDriver(Driver):
@@ -280,14 +278,14 @@ class ConfigFileDriver(Driver):
     async def _read_signature(self) -> FileSignature | None:
         return await self._read_in_thread(self._file.read_stat_signature)
 
-    async def _in_thread(self, function: Callable[..., _Result], *arguments: object) -> _Result:
+    async def _in_thread[Result](self, function: Callable[..., Result], *arguments: object) -> Result:
         """Make a call that blocks. A hung file system must stall neither other groups nor the stop of this one.
 
         The timeout is long, because an abandoned write completes later, without its check, its reload and its event.
         """
         return await disk_threads.access(self._spec.path, function, *arguments, timeout=WRITE_TIMEOUT_SECONDS)
 
-    async def _read_in_thread(self, function: Callable[[], _Result]) -> _Result:
+    async def _read_in_thread[Result](self, function: Callable[[], Result]) -> Result:
         return await disk_threads.access(self._spec.path, function, timeout=disk_threads.LONG_TIMEOUT_SECONDS)
 
     def _desired_content(self) -> bytes | None:

@@ -16,7 +16,6 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 import anyio
 
@@ -41,7 +40,6 @@ RETRY_SECONDS = 1.0
 """The delay before a failed netlink request is retried."""
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -433,7 +431,7 @@ class AddressTable:
             if event is not None:
                 event.set()
 
-    async def _call_netlink(self, operation: Callable[[RouteNetlink], T], description: str) -> T:
+    async def _call_netlink[T](self, operation: Callable[[RouteNetlink], T], description: str) -> T:
         """Run ``operation`` in a thread, on a netlink socket that is reused until a call fails."""
         try:
             # The call is shielded, or a cancelled caller's write could land after the caller's rollback.
@@ -450,7 +448,7 @@ class AddressTable:
                 )
             ) from None
 
-    def _run_in_thread(self, operation: Callable[[RouteNetlink], T], description: str) -> T:
+    def _run_in_thread[T](self, operation: Callable[[RouteNetlink], T], description: str) -> T:
         rtnetlink, self._netlink = self._netlink, None
         try:
             rtnetlink = rtnetlink or RouteNetlink()

@@ -10,7 +10,6 @@ here sends a command to the disk, so a disk that is merely slow never counts as 
 import logging
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 import anyio
 
@@ -28,7 +27,6 @@ _FAILED_PATH = re.compile(r" (\d+:\d+) F ")
 """A failed path in the status line of a multipath map."""
 _ACTIVE_PATH = re.compile(r" \d+:\d+ A ")
 
-_Result = TypeVar("_Result")
 RunCommand = Callable[[tuple[str, ...], float], Awaitable[tuple[int | None, str]]]
 
 
@@ -97,7 +95,7 @@ class PathWatch:
                 self._disabled_maps.discard(name)
                 self._lost_at = None
 
-    async def supervise(self, number: str, work: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def supervise[Result](self, number: str, work: Callable[[], Awaitable[Result]]) -> Result:
         """Do work that may wait for the disk, and call :meth:`fail_io_if_timed_out` before it and while it lasts."""
 
         async def keep_checking() -> None:

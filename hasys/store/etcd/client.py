@@ -163,7 +163,7 @@ class EtcdClient:
         if bool(previous) != bool(error):
             log.warning("%s", error or f"etcd at {endpoint} is responding again")
 
-    async def watch(self, create: pb.WatchCreateRequest, endpoint: str) -> AsyncGenerator[pb.WatchResponse, None]:
+    async def watch(self, create: pb.WatchCreateRequest, endpoint: str) -> AsyncGenerator[pb.WatchResponse]:
         """Yield the watch responses from ``start_revision`` on.
 
         Raises :class:`RevisionCompacted`, or ``Unavailable`` when the stream breaks.

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar, cast
+from typing import Protocol, cast
 
 from google.protobuf.message import DecodeError
 
@@ -62,7 +62,6 @@ UNEXPLAINED_REFUSAL = msg(
 )
 _CA_SERVER_NAME = re.compile(rb"([0-9a-f]{16})\.ca\.hasys")
 _LENGTH = struct.Struct(">I")
-_M = TypeVar("_M", pb.Hello, pb.Message, pb.Refusal)
 MAX_REFUSAL_BYTES = 1024
 """Maximum size of a ``Refusal`` frame."""
 REFUSAL_LINGER_SECONDS = 1.0
@@ -454,7 +453,7 @@ class ReceiverOwner(Protocol):
     def on_refused(self, transport: asyncio.BaseTransport | None, error: Exception) -> None: ...
 
 
-def _parse_frame(kind: type[_M], body: bytes) -> _M:
+def _parse_frame[M: (pb.Hello, pb.Message, pb.Refusal)](kind: type[M], body: bytes) -> M:
     try:
         return kind.FromString(body)
     except DecodeError:

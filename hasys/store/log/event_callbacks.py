@@ -2,24 +2,21 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Generic, ParamSpec
-
-_Params = ParamSpec("_Params")
 
 
-class Listeners(Generic[_Params]):
+class Listeners[**Params]:
     """A list of callbacks. Calling it calls each of them; callbacks may be added or removed during the call."""
 
     def __init__(self) -> None:
-        self._callbacks: list[Callable[_Params, None]] = []
+        self._callbacks: list[Callable[Params, None]] = []
 
-    def add(self, callback: Callable[_Params, None]) -> None:
+    def add(self, callback: Callable[Params, None]) -> None:
         self._callbacks.append(callback)
 
-    def remove(self, callback: Callable[_Params, None]) -> None:
+    def remove(self, callback: Callable[Params, None]) -> None:
         self._callbacks.remove(callback)
 
-    def __call__(self, *args: _Params.args, **kwargs: _Params.kwargs) -> None:
+    def __call__(self, *args: Params.args, **kwargs: Params.kwargs) -> None:
         for callback in tuple(self._callbacks):
             callback(*args, **kwargs)
 

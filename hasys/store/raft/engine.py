@@ -12,7 +12,6 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from hasys.config import Member, NodeConfig
 from hasys.config.state import damage_notices, records
@@ -45,8 +44,6 @@ from hasys.store.raft.journal import JOURNAL_FILE, OpenedJournal, WriteJob, open
 from hasys.store.shared_ports import SharedPorts
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.v1 import raft_pb2 as pb
-
-_Result = TypeVar("_Result")
 
 log = logging.getLogger(__name__)
 
@@ -299,7 +296,7 @@ class RaftEngine:
     def yield_to_site(self) -> str:
         return self._call_core(lambda core: core.competitors.end_generation())
 
-    def _call_core(self, action: Callable[[RaftCore], _Result]) -> _Result:
+    def _call_core[Result](self, action: Callable[[RaftCore], Result]) -> Result:
         """Bring the core up to date, call ``action`` on it, and schedule an advance for the effects."""
         core = self._require_core()
         core.advance(asyncio.get_running_loop().time())

@@ -9,14 +9,11 @@ undoes such a step indefinitely.)
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.membership import MembershipTracker
 from hasys.store.raft.journal import FIRST_INDEX, Journal
 from hasys.v1 import raft_pb2 as pb
-
-Number = TypeVar("Number", bound=float)
 
 BATCH_BYTES = 64 * 1024
 """Approximate size of the entries in one request. A larger entry is sent alone."""
@@ -234,7 +231,9 @@ class ProgressTracker:
         voters = self._members.voters
         return [p for peer, p in self.progress.items() if p.voting and peer in voters]
 
-    def highest_value_with_quorum(self, own: Number | None, others: Iterable[Number | None]) -> Number | None:
+    def highest_value_with_quorum[Number: float](
+        self, own: Number | None, others: Iterable[Number | None]
+    ) -> Number | None:
         """Return the highest value that a majority of the voters has reached, or None if too few values are known."""
         values = sorted([value for value in (own, *others) if value is not None], reverse=True)
         return values[self._members.majority - 1] if len(values) >= self._members.majority else None

@@ -3,7 +3,7 @@
 import base64
 import zlib
 from collections.abc import Collection, Iterable, Iterator
-from typing import TypeAlias, cast
+from typing import cast
 
 from google.protobuf.message import Message
 
@@ -12,7 +12,7 @@ from hasys.api.schema.resource_claims import mount_point_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-Layout: TypeAlias = dict[Ref, pb.Object]
+Layout = dict[Ref, pb.Object]
 DATA_KINDS = ("ReplicatedDirectory", "PostgreSQL")
 """The kinds with replicas that can join and leave a group."""
 

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.competing_survivors import describe_competing_survivors
 from hasys.config import NodeConfig
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from hasys.api.client import Client, Context
 
 
-_Result = TypeVar("_Result")
 _POLL_SECONDS = 0.2
 _STORE_RESTART_SECONDS = 10.0
 """The longest time that a store needs to restart with a new cluster generation."""
@@ -104,9 +103,9 @@ async def _list_servers(context: Context) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*context.servers, *endpoints)))
 
 
-async def run_with_client_for_servers(
-    context_path: Path, servers: tuple[str, ...], task: Callable[[Client], Awaitable[_Result]]
-) -> _Result:
+async def run_with_client_for_servers[Result](
+    context_path: Path, servers: tuple[str, ...], task: Callable[[Client], Awaitable[Result]]
+) -> Result:
     """Run ``task`` with a client that is configured with only the given servers."""
     from hasys.api.client import Client, load_context
 
@@ -123,7 +122,7 @@ async def check_takeover_allowed(context_path: Path, config: NodeConfig) -> api.
     others = [member for member in config.store_members if member.name != config.name]
     timeouts = [_STORE_RESTART_SECONDS if member.site == config.me.site else 0.0 for member in others]
     poll = partial(_poll_member_status, context_path)
-    responses = await asyncio.gather(*map(poll, (member.api_endpoints for member in others), timeouts))
+    responses = await asyncio.gather(*map(poll, (member.api_endpoints for member in others), timeouts, strict=False))
     for member, response in zip(others, responses, strict=True):
         if response is not None and response.cluster.quorum and not response.cluster.heir:
             raise Refused(

@@ -1,10 +1,10 @@
 """Track the guarantees given to the application, per cell: a directory entry, a block of a file, or an attribute."""
 
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
-Cell: TypeAlias = tuple[Any, ...]
-State: TypeAlias = Mapping[Cell, Any]
+type Cell = tuple[Any, ...]
+type State = Mapping[Cell, Any]
 
 
 class Violation(AssertionError):

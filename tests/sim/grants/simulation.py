@@ -5,7 +5,6 @@ state.
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TypeVar
 
 from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.grantor import Grantor
@@ -21,7 +20,6 @@ from tests.sim.grants.world import Clock, NetworkConditions, Violation, World
 
 CLUSTER = "sim"
 KEY = bytes(32)
-MessageT = TypeVar("MessageT", KeepAlive, Grant)
 TIMINGS: Mapping[str, Timing] = {
     "default": replace(PROFILES["default"], ttl=1.0, heartbeat=0.09, keepalive=0.14, leader_fallback=0.35,
                        election_min=0.37, election_max=0.49).check(),
@@ -186,7 +184,7 @@ class LeaseSimulation(StoreEnvironment):
         sent = self.round_trip(message)
         self.world.send(node, store, lambda: self.stores[store].execute(lambda: self.stores[store].on_keepalive(sent)))
 
-    def round_trip(self, message: MessageT) -> MessageT:
+    def round_trip[MessageT: (KeepAlive, Grant)](self, message: MessageT) -> MessageT:
         """Return ``message``, encoded and decoded in every fifth history so that the wire format's rounding applies."""
         if self.world.seed % 5:
             return message

@@ -10,7 +10,7 @@ import signal
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, contextmanager, redirect_stderr, redirect_stdout
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from google.protobuf.message import Message
@@ -74,7 +74,6 @@ SETTLE_SECONDS = 1.0
 """The time in which the controllers and the nodes finish reacting to a change."""
 _PATIENCE_SECONDS = 1.0
 """How long the client tries to open a stream. Callers that retry rely on it for their pause."""
-_Request = TypeVar("_Request", bound=Message)
 
 
 class Killed(BaseException):
@@ -179,7 +178,7 @@ class Process(Client):
         self._after_request(request)
         return result
 
-    async def follow(self, path: str, request: Any, *_: Any, **__: Any) -> AsyncGenerator[Any, None]:
+    async def follow(self, path: str, request: Any, *_: Any, **__: Any) -> AsyncGenerator[Any]:
         try:
             self._before_request(sent := request())
         except Unavailable:
@@ -395,7 +394,7 @@ class SimulatedCluster:
             response.CopyFrom(self._given_status)
 
     # ------------------------------------------------------------ requests and faults
-    def sent(self, kind: type[_Request]) -> list[_Request]:
+    def sent[Request: Message](self, kind: type[Request]) -> list[Request]:
         """Return the requests of a type that have reached the server."""
         return [request for request in self.requests if isinstance(request, kind)]
 

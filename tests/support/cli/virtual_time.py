@@ -3,9 +3,7 @@
 import asyncio
 import selectors
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any
 
 
 class _JumpingSelector(selectors.SelectSelector):
@@ -29,16 +27,16 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return self._clock.now
 
-    def run_in_executor(self, executor: object, func: Callable[..., _T], *args: object) -> asyncio.Future[_T]:
+    def run_in_executor[T](self, executor: object, func: Callable[..., T], *args: object) -> asyncio.Future[T]:
         """Call the function without a thread, for which the clock would not wait."""
 
-        async def call() -> _T:
+        async def call() -> T:
             return func(*args)
 
         return self.create_task(call())
 
 
-def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that does no real I/O. Its clock starts at zero."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(coroutine)

@@ -20,12 +20,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from hasys.lease.wire import DatagramRefused, Grant, KeepAlive, decode, encode
 from hasys.linux.cgroup import is_populated, kill, mount_point, node_path, remove
 
-T = TypeVar("T")
 CLUSTER, KEY = "rig", bytes(range(32))
 TTL = 1.0
 NODE4, PEER4, NODE6, PEER6 = "10.77.0.1", "10.77.0.2", "fd77::1", "fd77::2"
@@ -63,7 +62,7 @@ class Namespace:
     def spawn(self, *argv: str) -> subprocess.Popen[bytes]:
         return subprocess.Popen(["nsenter", "-t", str(self.pid), "-n", *argv])
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Call a function in a thread that has entered the namespace. Sockets created by it stay in the namespace."""
         result: list[T] = []
 

@@ -1,11 +1,9 @@
 """Build nodes and groups as the leader sees them."""
 
 from dataclasses import fields, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from hasys.model.cluster_view import Group, Node, NodeObservation
-
-_T = TypeVar("_T", Node, Group)
 
 
 def make_node(name: str, at: float, **changes: object) -> Node:
@@ -14,7 +12,7 @@ def make_node(name: str, at: float, **changes: object) -> Node:
     return with_changes(Node(name, seen=observation), **changes)
 
 
-def with_changes(subject: _T, **changes: Any) -> _T:
+def with_changes[T: (Node, Group)](subject: T, **changes: Any) -> T:
     """Return a copy with the given fields replaced.
 
     Each field is looked up on the object itself, then on its observation (``seen``), then on its record.

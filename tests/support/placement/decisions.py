@@ -1,7 +1,6 @@
 """Run placement and read its decision by record type."""
 
 from dataclasses import replace
-from typing import TypeVar
 
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Node
@@ -10,8 +9,6 @@ from hasys.model.placement_records import GroupRecord, NodeRecord, OperationReco
 from hasys.placement import decide as decide_module
 from hasys.placement.decision import Decision, Event, RecordWrite
 from hasys.placement.node_conditions import NodeCondition, condition_of
-
-_R = TypeVar("_R", GroupRecord, NodeRecord, OperationRecord)
 
 
 class DecisionSummary(Decision):
@@ -33,7 +30,7 @@ class DecisionSummary(Decision):
     def events(self) -> list[Event]:
         return [step for step in self.steps if isinstance(step, Event)]
 
-    def _last_writes(self, kind: type[_R]) -> dict[str, _R]:
+    def _last_writes[R: (GroupRecord, NodeRecord, OperationRecord)](self, kind: type[R]) -> dict[str, R]:
         """Return the last record of one type that the decision writes for each object."""
         return {s.name: s.record for s in self.steps if isinstance(s, RecordWrite) and isinstance(s.record, kind)}
 

@@ -25,7 +25,7 @@ class Upgrading(Client):
 
     async def follow(
         self, path: str, request: Callable[[], api.WatchRequest], *_: Any, **__: Any
-    ) -> AsyncGenerator[api.WatchResponse, None]:
+    ) -> AsyncGenerator[api.WatchResponse]:
         for name in ("before", "after"):
             if self.unknown in (kinds := request().kinds):
                 raise UnknownKind(self.unknown, "xyzzy")

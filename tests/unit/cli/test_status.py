@@ -37,7 +37,7 @@ def _contains(actual: Any, expected: Any) -> bool:
     if isinstance(expected, dict):
         return isinstance(actual, dict) and all(k in actual and _contains(actual[k], v) for k, v in expected.items())
     if isinstance(expected, list):
-        return len(actual) == len(expected) and all(map(_contains, actual, expected))
+        return len(actual) == len(expected) and all(map(_contains, actual, expected, strict=False))
     return type(actual) is type(expected) and bool(actual == expected)
 
 

@@ -239,7 +239,7 @@ def test_released_disk_is_not_released_again_and_shutdown_message_is_kept(machin
 
 
 @proves("S1b")
-@pytest.mark.parametrize("kind", get_args(PlanEntry))
+@pytest.mark.parametrize("kind", get_args(PlanEntry.__value__))
 def test_fence_continues_while_any_kind_of_plan_entry_remains(machine: FakeMachine, kind: type[PlanEntry]) -> None:
     farm = SharedAddressEntry("eth0", "10.0.0.1", "vip", 7), RelayEntry("eth0", "10.0.0.1", "vip")
     others = FuseEntry("/srv/data", "data"), StopEntry("/srv/data", "lvm")

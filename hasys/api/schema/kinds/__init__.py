@@ -8,7 +8,7 @@ Objects are protobuf messages. Treat a shared object as immutable, and copy it b
 
 from collections.abc import Mapping
 from importlib import import_module
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from google.protobuf.message import Message
 
@@ -18,7 +18,7 @@ from hasys.api.schema.kinds.base import Resource as Resource
 from hasys.api.schema.kinds.base import ResourceKind
 from hasys.v1 import objects_pb2 as pb
 
-ObjectMessage: TypeAlias = (
+type ObjectMessage = (
     pb.Group
     | pb.Node
     | Resource

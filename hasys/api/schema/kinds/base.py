@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from google.protobuf.message import Message
 
@@ -61,9 +61,6 @@ class Resource(Protocol):
     def status(self) -> pb.ResourceStatus: ...
 
 
-ResourceT = TypeVar("ResourceT", bound=Resource)
-
-
 class RestartRole(Enum):
     """What ``hasys restart`` does with a resource."""
 
@@ -119,7 +116,7 @@ class Kind:
 
 
 @dataclass(frozen=True, kw_only=True)
-class ResourceKind(Kind, Generic[ResourceT]):
+class ResourceKind[ResourceT: Resource](Kind):
     """The description of one kind of resource. No function does I/O.
 
     :class:`hasys.resources.kind_registration.Implementation` describes how a node runs the kind.

@@ -10,13 +10,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Generic, NamedTuple, ParamSpec, TypeAlias, TypeVar, get_type_hints
+from typing import Any, NamedTuple, get_type_hints
 
 from hasys.api.schema.node_steps.formats import FORMAT_ERRORS, JSON, JSON_OBJECT, ArgumentFormat, ReplyFormat
 from hasys.model.errors import Refused
-
-Request = ParamSpec("Request")
-Reply = TypeVar("Reply")
 
 LONGEST_TIMEOUT_SECONDS = 3600.0
 """The longest timeout that the API allows. For a step that runs as a process, progress begins it again."""
@@ -40,7 +37,7 @@ class CheckFailed(Refused):
 
 
 @dataclass(eq=False)
-class NodeStep(Generic[Request, Reply]):
+class NodeStep[**Request, Reply]:
     """A declared step. :func:`step` describes the fields."""
 
     declaration: Callable[Request, Reply]
@@ -82,7 +79,7 @@ class NodeStep(Generic[Request, Reply]):
 
 
 @dataclass
-class StepCall(Generic[Reply]):
+class StepCall[Reply]:
     """A step with its arguments, in the order of its parameters."""
 
     step: NodeStep[..., Reply]
@@ -95,12 +92,12 @@ class StepCall(Generic[Reply]):
         return [*prefix, *self.step.arguments.write(dict(remaining))]
 
 
-Handlers: TypeAlias = Mapping[NodeStep[..., Any], Callable[..., Any]]
+type Handlers = Mapping[NodeStep[..., Any], Callable[..., Any]]
 STEPS: list[NodeStep[..., Any]] = []
 """The registry. It has the steps of the modules that this process has imported."""
 
 
-def step(
+def step[**Request, Reply](
     command: str,
     arguments: ArgumentFormat = JSON_OBJECT,
     reply: ReplyFormat = JSON,

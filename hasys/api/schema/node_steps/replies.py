@@ -11,7 +11,7 @@ from itertools import chain
 from types import NoneType
 from typing import Any, cast
 
-from hasys.api.schema.node_steps.base import NodeStep, Reply
+from hasys.api.schema.node_steps.base import NodeStep
 from hasys.api.schema.node_steps.formats import FORMAT_ERRORS, JSON
 from hasys.model.coded_messages import msg
 from hasys.model.errors import CodedRefusal, HasysError, Refused, code_of
@@ -97,7 +97,7 @@ def read_text(result: pb.RunResult) -> str:
     return answer.text
 
 
-def read_reply(step: NodeStep[..., Reply], result: pb.RunResult) -> Reply:
+def read_reply[Reply](step: NodeStep[..., Reply], result: pb.RunResult) -> Reply:
     """Return the reply of a step that has succeeded. Raises :class:`Refused` unless there is exactly one."""
     hint = step.hints["return"]
     if hint is NoneType:

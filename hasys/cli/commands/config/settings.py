@@ -1,6 +1,6 @@
 """The commands ``hasys config show``, ``set`` and ``unset``."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 import click
@@ -9,7 +9,7 @@ from rich.text import Text
 from hasys.api.schema.kinds import KINDS, MEMBER_KINDS, Ref, find_kind, ref_of
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.cli.cluster_connection import ClusterClient, run_even_alone, run_with_client, timeout_option
-from hasys.cli.cluster_context_selection import CommandFunction, context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.config import cluster_targets, group_targets
 from hasys.cli.commands.config.dialog import ChangeOptions, abridge
 from hasys.cli.interrupts import multi_step
@@ -31,7 +31,7 @@ def _complete_target(ctx: click.Context, parameter: click.Parameter, incomplete:
     return [name for name in (_CLUSTER, *fetch_object_names(ctx, ["Group", "Node"])) if name.startswith(incomplete)]
 
 
-def _change_options(command: CommandFunction) -> CommandFunction:
+def _change_options[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     dry_run = click.option("--dry-run", is_flag=True, help="Check and show the change, without making it.")
     yes = click.option("-y", "--yes", is_flag=True, help="Do not ask before a change that clients will notice.")
     timeout = timeout_option("5m", "for the change to take effect")

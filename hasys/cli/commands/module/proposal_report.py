@@ -2,14 +2,13 @@
 
 import hashlib
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, redirect_stdout
 from dataclasses import dataclass, field
 
 import click
 
 from hasys.api.schema.render import manifest_of
-from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import translate, warn
 from hasys.model.coded_messages import msg
@@ -99,21 +98,21 @@ class ProposalReport:
         }
 
 
-def expect_option(command: CommandFunction) -> CommandFunction:
+def expect_option[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     return click.option(
         "--expect", default="", metavar="FINGERPRINT",
         help="Change nothing unless the proposal still has this fingerprint, which --dry-run -o json prints.",
     )(command)  # fmt: skip
 
 
-def keep_settings_option(command: CommandFunction) -> CommandFunction:
+def keep_settings_option[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     return click.option(
         "--keep-settings", is_flag=True,
         help="Do not change settings that can lose data, such as those of a cache. The status then shows the risk.",
     )(command)  # fmt: skip
 
 
-def proposal_options(command: CommandFunction) -> CommandFunction:
+def proposal_options[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     """Add the options ``--output`` and ``--expect``."""
     return output_option("text", "json")(expect_option(command))
 

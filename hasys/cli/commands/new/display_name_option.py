@@ -1,14 +1,15 @@
 """The ``--display-name`` option of the commands that create a group."""
 
+from collections.abc import Callable
+
 import click
 
 from hasys.api.schema.manifest import load
 from hasys.api.schema.render import to_yaml
-from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.model.display_name import DISPLAY_NAME_LABEL
 
 
-def display_name_option(command: CommandFunction) -> CommandFunction:
+def display_name_option[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     help_text = "Name of the group in the web manager and in notifications, in any script."
     return click.option("--display-name", default="", metavar="TEXT", help=help_text)(command)
 

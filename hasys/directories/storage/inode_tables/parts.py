@@ -2,13 +2,12 @@
 
 from collections.abc import Callable
 from enum import IntEnum
-from typing import TypeAlias
 
 from hasys.directories.storage.parallel_walk import FileFilter
 
-Selection: TypeAlias = tuple[int, dict[int, int]]
+type Selection = tuple[int, dict[int, int]]
 """The number of inodes that were read, and the ctimes of the selected ones by inode number."""
-Part: TypeAlias = Callable[[FileFilter], Selection]
+type Part = Callable[[FileFilter], Selection]
 """Reads a part of the tables. Several parts are read at once."""
 
 

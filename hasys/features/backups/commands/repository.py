@@ -1,7 +1,7 @@
 """The options that name a repository and its secrets."""
 
 import posixpath
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -9,7 +9,7 @@ import click
 
 from hasys.api.schema.node_steps import backup_setup_steps as steps
 from hasys.cli.cluster_connection import ClusterClient, run_even_alone
-from hasys.cli.cluster_context_selection import CommandFunction, require_context_path
+from hasys.cli.cluster_context_selection import require_context_path
 from hasys.features.backups.commands.dialog import TerminalDialog
 from hasys.features.backups.workflow.data.access import connect_repository, install_programs, list_programs
 from hasys.features.backups.workflow.data.listing import Source
@@ -30,7 +30,7 @@ def parse_repository(text: str) -> str:
     return text if check_location(shorter) else shorter
 
 
-def repository_options(command: CommandFunction) -> CommandFunction:
+def repository_options[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     """Add ``--repository``, ``--passphrase-file`` and ``--secret-file``."""
     file = click.Path(path_type=Path)
     for option in (

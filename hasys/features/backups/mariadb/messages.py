@@ -1,7 +1,6 @@
 """The lines of JSON between the replay's process and its parent, which reads the repository for it."""
 
 from collections.abc import Mapping
-from typing import TypeAlias
 
 from hasys.features.drills.sandbox.agent_messages import Failure
 from hasys.model.value_class import value_class
@@ -56,4 +55,4 @@ class Note:
     text: str
 
 
-ReplayMessage: TypeAlias = ListFiles | FetchFile | Note | Failure
+type ReplayMessage = ListFiles | FetchFile | Note | Failure

@@ -3,7 +3,6 @@
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from hasys.features.backups.mariadb.log_chain import LogDirectory
 from hasys.linux import disk_work, procfs
@@ -14,10 +13,9 @@ from hasys.util.waiting import Attempts
 STALL_SECONDS = 3600.0
 """This is long, because one statement can compute on cached pages without any sign of progress."""
 _SAMPLE_SECONDS = 10.0
-_Result = TypeVar("_Result")
 
 
-def wait_while_working(check: Callable[[], _Result | None], logs: LogDirectory) -> _Result:
+def wait_while_working[Result](check: Callable[[], Result | None], logs: LogDirectory) -> Result:
     """Return the first true result of ``check``. Raise ``Refused`` if the children of this process stall.
 
     Progress is their disk work, or a commit in ``logs``. An ``IdleTimeout`` would never end: a hung server has timers.

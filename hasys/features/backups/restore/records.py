@@ -4,7 +4,6 @@ import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from hasys.config.state import records
 from hasys.config.state.quarantine import Quarantine
@@ -12,7 +11,6 @@ from hasys.directories.control_protocol import Directory
 from hasys.model.data_restore import Source
 from hasys.util import dataclass_json
 
-_Record = TypeVar("_Record")
 STATE_DIR = "restores"
 """The directory with the records of each group, in the data directory of the node."""
 STAGED = "staged"
@@ -68,12 +66,12 @@ class Reply:
     error: str = ""
 
 
-def read_record(directory: str, name: str, kind: type[_Record]) -> _Record | None:
+def read_record[Record](directory: str, name: str, kind: type[Record]) -> Record | None:
     """Return a record, or None if it is missing or damaged."""
     return _read(Path(directory, f"{name}.json"), dataclass_json.parser(kind))
 
 
-def _read(file: Path, parse: Callable[[bytes], _Record]) -> _Record | None:
+def _read[Record](file: Path, parse: Callable[[bytes], Record]) -> Record | None:
     try:
         return records.read(file, parse, records.IfRemoved.ACCEPT)
     except OSError, records.Damaged:

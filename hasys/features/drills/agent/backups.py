@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Protocol
 
 import anyio
 
@@ -38,9 +38,7 @@ class SnapshotRestore(Protocol):
     async def run(self, paths: Sequence[str], target: float | None) -> None: ...
 
 
-FindSnapshot: TypeAlias = Callable[
-    [pb.Group, str, float | None, pb.DrillReport, Path], Awaitable[SnapshotRestore | None]
-]
+type FindSnapshot = Callable[[pb.Group, str, float | None, pb.DrillReport, Path], Awaitable[SnapshotRestore | None]]
 FIND_SNAPSHOT: ServiceKey[FindSnapshot] = ServiceKey()
 """The counterpart for directories, which the agent loads with the backup service."""
 

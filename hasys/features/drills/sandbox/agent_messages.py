@@ -5,7 +5,6 @@ The field names and each class's ``WIRE_NAME``, or else its own name, are part o
 
 import sys
 from enum import StrEnum
-from typing import TypeAlias
 
 from hasys.model.value_class import value_class
 from hasys.util import dataclass_json
@@ -71,7 +70,7 @@ class Finished:
     """The seconds from the first step until the result of the last monitor."""
 
 
-DrillMessage: TypeAlias = Step | Cloned | Failure | Finished
+type DrillMessage = Step | Cloned | Failure | Finished
 
 
 def send(message: DrillMessage) -> None:

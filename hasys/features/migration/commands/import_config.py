@@ -1,7 +1,7 @@
 """The ``hasys config import`` commands, which translate the configuration of other products into manifests."""
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -10,7 +10,6 @@ import click
 from hasys.api.schema import string_formats
 from hasys.api.schema.manifest import load
 from hasys.api.schema.offline_validation import check_offline
-from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output_translation import translate, warn
 from hasys.features.migration.commands import import_pacemaker
 from hasys.features.migration.commands.import_input import DetectingGroup, ImportInput, read_input, read_own_input
@@ -61,7 +60,7 @@ def _require_listed_node(option: str, node: str, nodes: Sequence[str]) -> None:
         )
 
 
-def _common_options(command: CommandFunction) -> CommandFunction:
+def _common_options[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     node_option = click.option(
         "--node", "nodes", multiple=True, required=True, callback=_validate_nodes, metavar="NAME[=PRIORITY]",
         help="A cluster node that may run the groups. Repeat for each node, starting with the preferred one.",

@@ -5,14 +5,13 @@ import zipfile
 import zlib
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeAlias
 
 from hasys.features.migration.importing.result import MAX_INPUT_CHARS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.text_file_decoding import decode
 
-Files: TypeAlias = Mapping[str, "str | None"]
+type Files = Mapping[str, str | None]
 """The text of each file by its relative path. It is None for a file that is binary, too large or unreadable."""
 MAX_FILES = 2000
 MAX_TOTAL_CHARS = 32 * MAX_INPUT_CHARS

@@ -1,7 +1,7 @@
 """Plan and run the proof with which ``hasys protect`` ends."""
 
 import shlex
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
@@ -9,7 +9,6 @@ import click
 
 from hasys.api.schema.kinds import unwrap_resource
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.output.printing import print_message
 from hasys.comparison.machine import Machine
@@ -31,7 +30,7 @@ from hasys.resources.drill_behavior import drill_obstacle
 from hasys.v1 import objects_pb2 as pb
 
 
-def proof_options(command: CommandFunction) -> CommandFunction:
+def proof_options[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
     """Add the options ``--url``, ``--client`` and ``--proof``."""
     url = click.option(
         "--url", default="", metavar="URL",

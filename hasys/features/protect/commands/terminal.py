@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -14,13 +14,11 @@ from hasys.features.protect.commands import proposal
 from hasys.features.protect.workflow.procedures.session import Session
 from hasys.workflows.progress import Heartbeat
 
-_Result = TypeVar("_Result")
-
 
 def create_session(timeout: float, *, dry_run: bool, yes: bool) -> Session:
     heartbeat = Heartbeat(print_message, warn)
 
-    def run(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]) -> _Result:
+    def run[Result](task: Callable[[ClusterClient], Coroutine[Any, Any, Result]]) -> Result:
         return run_with_client(lambda cluster: heartbeat.during(task(cluster)))
 
     return Session(run, heartbeat, warn, confirm, _ask, timeout, dry_run, yes)

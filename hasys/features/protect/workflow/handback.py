@@ -17,7 +17,7 @@ from contextlib import (
     suppress,
 )
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.node_steps import service_steps
@@ -55,7 +55,6 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 REPEAT_SECONDS = 3.0
-_Result = TypeVar("_Result")
 
 
 async def unprotect_group(
@@ -87,7 +86,7 @@ async def carry_out(
     return await _Return(cluster, plan.handback, timeout, on_progress, on_warning, enable, is_rollback).run()
 
 
-async def repeat_once(step: Callable[[], Awaitable[_Result]], on_warning: ProgressCallback) -> _Result:
+async def repeat_once[Result](step: Callable[[], Awaitable[Result]], on_warning: ProgressCallback) -> Result:
     """Run a repeatable step on which a stopped service waits. An agent or a leader may just have restarted."""
     try:
         return await step()

@@ -2,7 +2,7 @@
 
 from dataclasses import MISSING, dataclass, fields
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import yaml
@@ -11,7 +11,6 @@ from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 
-_Section = TypeVar("_Section", "OpenID", "Ldap")
 _LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 
 
@@ -101,7 +100,9 @@ def load_settings(path: Path) -> SignOnSettings:
     return SignOnSettings(openid, ldap)
 
 
-def _parse_section(path: Path, section: str, section_type: type[_Section], raw: Any) -> _Section:
+def _parse_section[Section: ("OpenID", "Ldap")](
+    path: Path, section: str, section_type: type[Section], raw: Any
+) -> Section:
     is_required = {field.name: field.default is MISSING for field in fields(section_type)}
     if not isinstance(raw, dict):
         raise ConfigRefused(

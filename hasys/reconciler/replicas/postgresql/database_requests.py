@@ -6,12 +6,7 @@ from typing import Any, Concatenate
 import anyio
 
 from hasys.api.schema.node_steps import postgresql_steps
-from hasys.api.schema.node_steps.base import (
-    Handlers,
-    NodeStep,
-    Reply,
-    Request,
-)
+from hasys.api.schema.node_steps.base import Handlers, NodeStep
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.postgresql_backup_actions import StanzaFacts, StanzaLocation
@@ -28,7 +23,7 @@ from hasys.v1 import objects_pb2 as pb
 def get_handlers(node: str, databases: PostgresReplicaManager) -> Handlers:
     """Return the handler of each step."""
 
-    def on_replica(
+    def on_replica[Reply, **Request](
         step: NodeStep[Concatenate[str, str, Request], Reply],
         function: Callable[Concatenate[ManagedReplica, Request], Awaitable[Reply]],
     ) -> tuple[NodeStep[..., Any], Callable[..., Any]]:

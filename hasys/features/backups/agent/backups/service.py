@@ -7,7 +7,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import anyio
 
@@ -31,7 +30,6 @@ from hasys.reconciler.components import Components
 from hasys.util.async_commands import run_abandonable
 from hasys.util.waiting import Attempts
 
-T = TypeVar("T")
 SETTINGS_WAIT_SECONDS = 3.0
 SPARE_DISK_SECONDS = 10.0
 CLEANUP_SECONDS, UNUSED_SECONDS = 3600.0, 2 * 86_400.0
@@ -136,7 +134,7 @@ class BackupService:
             self._groups[name] = running
             self._start(running, running.schedule.run)
 
-    def _start(self, running: _Running, work: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
+    def _start[T](self, running: _Running, work: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
         """Start work that only a change of the settings cancels. Return a function that waits for its result."""
         scope, ended = anyio.CancelScope(), anyio.Event()
         result: T | HasysError = Refused(

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any
 
 import anyio
 from anyio import to_thread
@@ -30,8 +30,6 @@ log = logging.getLogger(__name__)
 
 LAST, ARMED = "last", "armed"
 """The names of the records of the last restore, and of one that waits for the restore of its database."""
-_Result = TypeVar("_Result")
-_Arguments = TypeVarTuple("_Arguments")
 
 
 class RestoreContext:
@@ -79,10 +77,12 @@ class RestoreContext:
         self.job = Job(self.agent.tasks, lambda: self.copies().call(Workspace.discard))
         return self.job
 
-    async def in_thread(self, function: Callable[[*_Arguments], _Result], *arguments: *_Arguments) -> _Result:
+    async def in_thread[*Arguments, Result](
+        self, function: Callable[[*Arguments], Result], *arguments: *Arguments
+    ) -> Result:
         return await run_abandonable(function, *arguments, limiter=self.threads)
 
-    async def read(self, name: str, kind: type[_Result]) -> _Result | None:
+    async def read[Result](self, name: str, kind: type[Result]) -> Result | None:
         return await self.in_thread(lambda: read_record(self._state_dir, self._qualify(name), kind))
 
     async def write(self, name: str, record: object) -> None:

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Concatenate, ParamSpec, TypeVar, cast, get_type_hints
+from typing import Concatenate, cast, get_type_hints
 
 import anyio
 from anyio import to_thread
@@ -28,9 +28,6 @@ from hasys.util.commands import UNTIL_STALLED
 from hasys.util.files import read_or_empty
 from hasys.util.waiting import Attempts
 
-_Arguments = ParamSpec("_Arguments")
-_Result = TypeVar("_Result")
-
 
 class Copies:
     """The methods raise ``HasysError``. Only one of them may run at a time."""
@@ -44,12 +41,12 @@ class Copies:
         """The progress of the present call."""
         return int(read_or_empty(Path(self._layout.progress_file)) or 0)
 
-    async def call(
+    async def call[**Arguments, Result](
         self,
-        method: Callable[Concatenate[Workspace, _Arguments], _Result],
-        *args: _Arguments.args,
-        **kwargs: _Arguments.kwargs,
-    ) -> _Result:
+        method: Callable[Concatenate[Workspace, Arguments], Result],
+        *args: Arguments.args,
+        **kwargs: Arguments.kwargs,
+    ) -> Result:
         """Run a method of :class:`Workspace` in the helper process. All arguments are positional."""
         arguments = tuple(dataclass_json.encode(value).decode() for value in args)
         request = dataclass_json.encode(Call(self._layout, method.__name__, arguments, os.getpid()))
@@ -61,7 +58,7 @@ class Copies:
         reply: Reply = dataclass_json.decode(Reply, result.stdout_bytes)
         if reply.error:
             raise Refused(reply.error)
-        return cast(_Result, dataclass_json.decode(get_type_hints(method)["return"], reply.value.encode()))
+        return cast(Result, dataclass_json.decode(get_type_hints(method)["return"], reply.value.encode()))
 
     async def obtain(self, source: Source, live_until: float | None = None) -> Copy:
         """Return a complete local copy of ``source``. The replica's binary logs are valid up to ``live_until``."""
@@ -132,9 +129,9 @@ async def _watch_target(target: export.Target) -> None:
         await run_abandonable(target.check_space)
 
 
-async def _run_watched(
-    work: Callable[[], Awaitable[_Result]], watch: Callable[[], Coroutine[None, None, None]]
-) -> _Result:
+async def _run_watched[Result](
+    work: Callable[[], Awaitable[Result]], watch: Callable[[], Coroutine[None, None, None]]
+) -> Result:
     """Return the result of ``work``, unless ``watch`` raises an error first."""
     try:
         async with anyio.create_task_group() as tasks:

@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 import anyio
 from anyio.abc import TaskGroup
@@ -12,19 +11,17 @@ from hasys.model.errors import HasysError, Refused
 
 log = logging.getLogger(__name__)
 
-_Result = TypeVar("_Result")
 
-
-class Job(Generic[_Result]):
+class Job[Result]:
     """A task that starts at once. A repeated request finds it by its ``key``."""
 
-    def __init__(self, tasks: TaskGroup, work: Callable[[], Awaitable[_Result]], key: object = None) -> None:
+    def __init__(self, tasks: TaskGroup, work: Callable[[], Awaitable[Result]], key: object = None) -> None:
         self.key = key
         self._scope, self._ended = anyio.CancelScope(), anyio.Event()
-        self._outcome: _Result | HasysError = Refused(msg("postgresql_restore.cancelled", "the restore was cancelled"))
+        self._outcome: Result | HasysError = Refused(msg("postgresql_restore.cancelled", "the restore was cancelled"))
         tasks.start_soon(self._run, work)
 
-    async def _run(self, work: Callable[[], Awaitable[_Result]]) -> None:
+    async def _run(self, work: Callable[[], Awaitable[Result]]) -> None:
         try:
             with self._scope:
                 self._outcome = await work()
@@ -47,7 +44,7 @@ class Job(Generic[_Result]):
             await self._ended.wait()
         return not self.is_running
 
-    def result(self) -> _Result:
+    def result(self) -> Result:
         """Return the result of a job that has ended, or raise its error."""
         if isinstance(self._outcome, HasysError):
             raise self._outcome

@@ -5,7 +5,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import anyio
 
@@ -53,7 +53,6 @@ STOP_WAIT_SECONDS = 10.0
 """The time that this agent may take to learn of a stop that the leader has confirmed."""
 _LISTED_ENTRIES = 12
 _FINAL_PHASES = ("", "Restored", "Failed", "Cancelled")
-_Result = TypeVar("_Result")
 
 
 class RestoreService:
@@ -220,7 +219,7 @@ class GroupRestores:
         newest = [entry for entry in entries if entry.is_whole][-_LISTED_ENTRIES:]
         return tuple(entry for entry in entries if entry.id in ids or entry in newest)
 
-    async def _request(self, key: object, work: Callable[[], Awaitable[_Result]]) -> _Result | Progress:
+    async def _request[Result](self, key: object, work: Callable[[], Awaitable[Result]]) -> Result | Progress:
         """Start the work unless an earlier request with the same key has, and wait a while for its result."""
         context = self._context
         if context.job is not None and context.job.key is None:
@@ -236,7 +235,7 @@ class GroupRestores:
                     )
                 )
             self._prepared, context.job = None, Job(context.agent.tasks, work, key)
-        job: Job[_Result] = context.job
+        job: Job[Result] = context.job
         self.discard_at = anyio.current_time() + UNUSED_SECONDS
         for _ in range(round(WAIT_SECONDS / PROGRESS_SECONDS)):
             if await job.wait(PROGRESS_SECONDS):

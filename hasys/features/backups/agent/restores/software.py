@@ -11,7 +11,7 @@ from functools import partial
 import anyio
 
 from hasys.api.schema.node_steps import kit_steps
-from hasys.api.schema.node_steps.base import Reply, StepCall
+from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.node_steps.replies import REPLY_FILE_VARIABLE, read_reply
 from hasys.config import CONFIG_VARIABLE
 from hasys.directories.clone.location import run_uncovered
@@ -196,7 +196,7 @@ class Software:
             if all(item.metadata.generation >= stored.get(name, 0) for name, item in cached.items()):
                 return
 
-    async def _run(self, call: StepCall[Reply]) -> Reply:
+    async def _run[Reply](self, call: StepCall[Reply]) -> Reply:
         config = self._context.agent.config
         file = config.run_dir.absolute() / f"restore.{self._context.name}.reply"
         variables = {CONFIG_VARIABLE: str(config.path.absolute()), REPLY_FILE_VARIABLE: str(file)}

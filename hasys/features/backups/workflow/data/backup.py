@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.group_backups import current_status
 from hasys.api.schema.node_steps import backup_steps
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 _ARCHIVER_START_SECONDS = 15.0
 _DATABASE_TIME_PRECISION_SECONDS = 1.0
 """pgBackRest records the end of a backup in whole seconds."""
-_Result = TypeVar("_Result")
 
 
 async def back_up(
@@ -113,7 +112,7 @@ async def _back_up_database(cluster: Client, name: str, report: ProgressCallback
     report(msg("cli_postgresql_backup.completed", "backup {label} is complete", label=label))
 
 
-async def _with_progress(work: Awaitable[_Result], report: ProgressCallback) -> _Result:
+async def _with_progress[Result](work: Awaitable[Result], report: ProgressCallback) -> Result:
     def describe(seconds: float) -> str:
         return msg(
             "data_backup.still_running",

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import backup_setup_steps, backup_steps
-from hasys.api.schema.node_steps.base import Reply, StepCall
+from hasys.api.schema.node_steps.base import StepCall
 from hasys.features.backups.workflow.data.group_data import GroupData
 from hasys.model.snapshots import Entry, Snapshot
 from hasys.workflows.node_calls import CallFailed, call_step
@@ -47,7 +47,7 @@ async def list_files(cluster: Client, source: Source, snapshot: str, path: str) 
     return found
 
 
-async def _call_any(cluster: Client, source: Source, call: StepCall[Reply]) -> Reply:
+async def _call_any[Reply](cluster: Client, source: Source, call: StepCall[Reply]) -> Reply:
     errors = []
     for node in source.nodes:
         try:

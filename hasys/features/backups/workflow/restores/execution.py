@@ -5,7 +5,7 @@ import shlex
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.config_file_start_order import predecessors
 from hasys.api.schema.node_steps import restore_steps
@@ -57,7 +57,6 @@ OPTIONAL_BACKUP_SECONDS = 300.0
 """The time by which a backup of the damaged data may delay a restore that also keeps that data in the quarantine."""
 STOP_RETRY_SECONDS = 60.0
 LAST_PHASE_SECONDS = 60.0
-_Result = TypeVar("_Result")
 _Operation = pb.OperationSpec
 
 
@@ -374,13 +373,13 @@ async def give_up_restore(cluster: Client, subject: Subject, node: str, on_progr
     await GroupRestore(Plan(subject, node, Source(), ()), on_progress).accept_mixed_data(cluster)
 
 
-async def _request(
+async def _request[Result](
     cluster: Client,
     node: str,
-    call: StepCall[_Result | Progress],
+    call: StepCall[Result | Progress],
     on_percent: Callable[[int], None] = lambda _: None,
     timeout: float = math.inf,
-) -> _Result:
+) -> Result:
     """Repeat a step until its work has ended. The node ends work that makes no progress."""
     async for _ in Attempts(timeout, 0):
         reply = await call_step(cluster, node, call, COMMAND)

@@ -4,12 +4,11 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeAlias
 
 from hasys.features.migration.importing.result import MAX_INPUT_CHARS
 from hasys.model.coded_messages import msg
 
-ScriptReader: TypeAlias = Callable[[str], str | None]
+type ScriptReader = Callable[[str], str | None]
 """Returns the text of a file on this machine, "" for a compiled program, or None if the file cannot be read."""
 
 _STOP = re.compile(r"\b(stop|restart|kill|pkill|killall|killproc)\b")

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Callable, Mapping
-from typing import TypeAlias
 
 from hasys.api.schema import string_formats
 from hasys.features.migration.importing.keepalived import script_setting_parser, stop_script_detection
@@ -15,7 +14,7 @@ from hasys.model.coded_messages import msg
 
 _DEFAULT_TIMEOUT_SECONDS = 2
 """The timeout of a Monitor that sets none."""
-_SpecBuilder: TypeAlias = Callable[[ConfigEntry], dict[str, object]]
+type _SpecBuilder = Callable[[ConfigEntry], dict[str, object]]
 
 
 class TrackTranslator:

@@ -7,7 +7,7 @@ remaining ones may then prove impossible, so the plan is built again until nothi
 import itertools
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from hasys.features.migration.importing.pacemaker.members import Member, Mode
 from hasys.features.migration.importing.pacemaker.model import Configuration, Relation, Resource
@@ -20,7 +20,6 @@ MAX_RELATED_GROUPS = 16
 """The limit of ``needs`` and of each list in ``placement``."""
 _STOPPING = {"stop": "start", "demote": "promote"}
 """The actions that stop something, each with its inverse."""
-_T = TypeVar("_T", bound=Hashable)
 
 
 class Link(NamedTuple):
@@ -47,9 +46,9 @@ class PlannedGroup:
         return self.members[0].mode is Mode.CLONED
 
 
-def reachable(edges: Mapping[_T, Iterable[_T]], start: _T) -> set[_T]:
+def reachable[T: Hashable](edges: Mapping[T, Iterable[T]], start: T) -> set[T]:
     """Return everything to which a path of one or more edges leads from ``start``."""
-    seen: set[_T] = set()
+    seen: set[T] = set()
     pending = [start]
     while pending:
         found = [item for item in edges.get(pending.pop(), ()) if item not in seen]

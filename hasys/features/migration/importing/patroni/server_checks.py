@@ -4,7 +4,6 @@ import ipaddress
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from hasys.features.migration.importing.patroni.settings import Settings
 from hasys.features.migration.importing.result import ImportResult
@@ -24,7 +23,7 @@ class LocalServer:
     listen_addresses: str
 
 
-ServerFinder: TypeAlias = Callable[[str, str], "LocalServer | None"]
+type ServerFinder = Callable[[str, str], LocalServer | None]
 """Takes ``spec.cluster`` and the data directory, and returns None unless this machine is a member of the cluster.
 
 It raises ``Refused`` if hasys could not start the server.

@@ -261,7 +261,9 @@ def inspect_units(
             )
     hosts = [socket.gethostname().partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())]
     warnings += () if is_application else undecided
-    identities = sum(map(host_name.check_samba, (part.unit for part in parts), (s.facts for s in services)), Findings())
+    identities = sum(
+        map(host_name.check_samba, (part.unit for part in parts), (s.facts for s in services), strict=False), Findings()
+    )
     data = (path for path in contents if is_within(path, selection.data_directories))
     lines = [line for service in services for _, line in service.selection.settings]
     warnings += (*identities.warnings, *host_name.check_named_data(unit, data, lines, socket.gethostname()))

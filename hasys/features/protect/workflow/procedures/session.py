@@ -2,14 +2,12 @@
 
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from hasys.workflows.progress import ProgressCallback
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
-
-_Result = TypeVar("_Result")
 
 
 class TaskRunner(Protocol):
@@ -18,7 +16,7 @@ class TaskRunner(Protocol):
     Procedures are synchronous, because a prompt or an inspection in an event loop would not notice Ctrl-C.
     """
 
-    def __call__(self, task: Callable[[Client], Coroutine[Any, Any, _Result]]) -> _Result: ...
+    def __call__[Result](self, task: Callable[[Client], Coroutine[Any, Any, Result]]) -> Result: ...
 
 
 class Confirmation(Protocol):
