@@ -94,7 +94,7 @@ def save(path: Path, content: Mapping[str, Any]) -> None:
         raise
 
 
-type FileWriter = WorkerThread[Mapping[str, Any], OSError | None]
+FileWriter = WorkerThread[Mapping[str, Any], OSError | None]
 """A worker that writes a file on a disk that may hang. Its result is the error, or None on success."""
 
 

@@ -5,6 +5,7 @@ import importlib
 import inspect
 import pkgutil
 import textwrap
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from functools import cache
 from types import ModuleType
@@ -185,13 +186,13 @@ def _attributes(cls: type) -> list[str]:
     nodes = ast.walk(ast.parse(textwrap.dedent(inspect.getsource(cls))))
     assigned = [node for node in nodes if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)]
     on_self = [node.attr for node in assigned if ast.unparse(node.value) == "self"]
-    return [*vars(cls).get("__annotations__", ()), *on_self]
+    return [*get_annotations(cls, format=Format.STRING), *on_self]
 
 
 def parameters(function: Any) -> list[str]:
     """Return the parameters as in a definition, without types and default values: ``["a", "b=", "*", "c="]``."""
     rendered: list[str] = []
-    for parameter in inspect.signature(function).parameters.values():
+    for parameter in inspect.signature(function, annotation_format=Format.STRING).parameters.values():
         if parameter.kind is parameter.KEYWORD_ONLY and not any(item.startswith("*") for item in rendered):
             rendered.append("*")
         stars = {parameter.VAR_POSITIONAL: "*", parameter.VAR_KEYWORD: "**"}.get(parameter.kind, "")
