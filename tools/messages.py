@@ -18,6 +18,7 @@ from babel.messages.mofile import write_mo
 from babel.messages.pofile import read_po, write_po
 
 from hasys.model import event_catalog
+from hasys.model.coded_messages import argument_name
 from hasys.util.i18n import CATALOG_PATH, LEGACY_CATALOG_PATH
 
 ROOT = Path(__file__).parents[1]
@@ -50,8 +51,30 @@ def find_messages() -> Iterator[SourceMessage]:
                 match node.args:
                     case [ast.Constant(str(code)), ast.Constant(str(template))]:
                         yield SourceMessage(code, template, frozenset(k.arg or "**" for k in node.keywords), location)
+                    case [ast.Constant(str(code)), ast.TemplateStr(parts)]:
+                        names = frozenset(name or "**" for name, _ in message_arguments(node))
+                        yield SourceMessage(code, "".join(map(_catalog_text, parts)), names, location)
                     case _:
                         raise SystemExit(f"{location}: the code and the template of msg() must be string literals")
+
+
+def message_arguments(call: ast.Call) -> Iterator[tuple[str | None, ast.expr]]:
+    """Yield the name and the expression of each argument in a call of ``msg``."""
+    yield from ((keyword.arg, keyword.value) for keyword in call.keywords)
+    for part in call.args[1].values if isinstance(call.args[1], ast.TemplateStr) else ():
+        if isinstance(part, ast.Interpolation):
+            yield argument_name(part.str), part.value
+
+
+def _catalog_text(part: ast.expr) -> str:
+    """Return a part of a t-string in the syntax of ``str.format``."""
+    match part:
+        case ast.Constant(str(text)):
+            return text.replace("{", "{{").replace("}", "}}")
+        case ast.Interpolation(_, expression, conversion, spec):
+            text = argument_name(expression) + (f"!{chr(conversion)}" if conversion >= 0 else "")
+            return f"{{{text}:{ast.unparse(spec)[2:-1]}}}" if spec else f"{{{text}}}"
+    raise TypeError(ast.dump(part))
 
 
 def read_catalog(path: Path = SOURCE_PATH) -> Catalog:

@@ -13,6 +13,7 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, lru_cache
 from string import Formatter
+from string.templatelib import Template
 from typing import Any, SupportsIndex
 
 from hasys.model.secret_patterns import redact_lines
@@ -98,21 +99,39 @@ class CodedText(str):
         return self[: len(self) - len(suffix)] if self.endswith(suffix) else self
 
 
-def msg(code: str, template: str, /, **arguments: object) -> str:
-    """Return ``template.format(**arguments)`` as a message that carries ``code`` and the formatted arguments.
+def msg(code: str, template: Template | str, /, **arguments: object) -> str:
+    """Return the formatted template as a message that carries ``code`` and the formatted arguments.
 
-    ``code`` and ``template`` must be literals, because the catalog is checked against the source. An argument named
-    ``output`` is the output of a program, whose secrets are hidden.
+    The template is a t-string, or a string for ``str.format`` if an argument needs another name than
+    :func:`argument_name` gives it. Stored messages contain these names. ``code`` and ``template`` must be literals,
+    because the catalog is checked against the source. An argument named ``output`` is the output of a program, whose
+    secrets are hidden.
     """
     pieces: list[Piece] = []
+    if isinstance(template, Template):
+        for part in template:
+            if isinstance(part, str):
+                pieces.append(("", part))
+            else:
+                pieces.append(_argument(argument_name(part.expression), part.value, part.format_spec, part.conversion))
+        return CodedText(code, pieces)
     for literal, name, spec, conversion in _parse_template(template):
         if literal:
             pieces.append(("", literal))
         if name:
-            value = _CONVERSIONS[conversion](arguments[name]) if conversion else arguments[name]
-            text = value if isinstance(value, CodedText) and not spec else format(value, spec or "")
-            pieces.append((name, redact_lines(text) if name == "output" and not isinstance(text, CodedText) else text))
+            pieces.append(_argument(name, arguments[name], spec or "", conversion))
     return CodedText(code, pieces)
+
+
+def argument_name(expression: str) -> str:
+    """Return the name of an argument of a t-string. It is ``path`` for ``path``, ``spec.path`` and ``self._path``."""
+    return expression.rpartition(".")[2].lstrip("_")
+
+
+def _argument(name: str, value: object, spec: str, conversion: str | None) -> Piece:
+    value = _CONVERSIONS[conversion](value) if conversion else value
+    text = value if isinstance(value, CodedText) and not spec else format(value, spec)
+    return name, redact_lines(text) if name == "output" and not isinstance(text, CodedText) else text
 
 
 @cache

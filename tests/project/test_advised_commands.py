@@ -20,7 +20,7 @@ from hasys.model.advised_commands import find_commands, shell_word
 from hasys.model.former_names import FORMER_COMMANDS, FORMER_FLAGS
 from tests.support.cli.command_parsing import usage_errors
 from tools.command_reference import walk_commands
-from tools.messages import ROOT, read_catalog
+from tools.messages import ROOT, message_arguments, read_catalog
 
 _ARGUMENT = re.compile(r"\{(\w+)[^}]*\}")
 _PATH_ARGUMENTS = {"path", "directory", "file", "config", "image", "folder"}
@@ -115,10 +115,10 @@ def find_unquoted_paths() -> Iterator[tuple[str, ast.expr]]:
         for node in ast.walk(ast.parse(source)) if any(f'"{code}"' in source for code, _ in needed) else ():
             match node:
                 case ast.Call(func=ast.Name("msg"), args=[ast.Constant(code), _]):
-                    for keyword in node.keywords:
-                        is_quoted = re.match(r"shell_word\(|shlex\.quote\(|_escape\(", ast.unparse(keyword.value))
-                        if (code, keyword.arg) in needed and not is_quoted:
-                            yield str(file.relative_to(ROOT)), keyword.value
+                    for name, value in message_arguments(node):
+                        is_quoted = re.match(r"shell_word\(|shlex\.quote\(|_escape\(", ast.unparse(value))
+                        if (code, name) in needed and not is_quoted:
+                            yield str(file.relative_to(ROOT)), value
 
 
 def test_paths_in_commands_are_quoted() -> None:

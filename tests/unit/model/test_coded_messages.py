@@ -2,6 +2,7 @@
 
 import copy
 import pickle
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -35,6 +36,18 @@ TEXTS = st.recursive(
 
 def summary(text):
     return [(message.code, message.arguments) for message in iter_coded_messages(text)]
+
+
+def test_t_string_is_stored_like_the_template_with_the_same_names():
+    spec, seconds = SimpleNamespace(node="n1", _group="web"), 0.72
+    cause = msg("test.lost", t"node {spec.node} is lost after {seconds:.1f} s")
+    failed = msg("test.failed", t"{spec._group!r} failed: {cause}")
+    assert (failed, encode_codes(failed)) == (FAILED, encode_codes(FAILED))
+
+
+def test_t_string_hides_the_secrets_in_the_output_of_a_program():
+    output = "login failed: password=hunter2"
+    assert "hunter2" not in msg("test.output", t"failed: {output}")
 
 
 def test_message_is_the_formatted_english_string():
