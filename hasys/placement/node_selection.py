@@ -215,28 +215,32 @@ def _rank_by_rules(node: str, group: Group, view: ClusterView) -> tuple[int, boo
     return group_rules.count_unmet_preferences(node, group, view), group_rules.displaces_group(node, group, view)
 
 
-def select_node_to_yield_to(group: Group, view: ClusterView, *, looks_ahead: bool = True) -> str | None:
+def select_node_to_yield_to(
+    group: Group, view: ClusterView, *, looks_ahead: bool = True, is_planned: bool = False
+) -> str | None:
     """Return the best node for a group that a rule forces off its node, or None if there is none.
 
-    If its node is alive, the move must lose no data, but a streaming replica can still be brought in sync.
+    If its node is alive, the move must lose no data, but a streaming replica can still be brought in sync. A move
+    that ``is_planned`` must also keep what is not replicated.
     """
     if not group_rules.has_live_holder(group, view):
         nodes = eligible_nodes(group, view)
     else:
-        nodes = [node for node in group.nodes_by_priority if not _find_yield_obstacle(node, group, view)]
+        nodes = [node for node in group.nodes_by_priority if not _find_yield_obstacle(node, group, view, is_planned)]
     return min(nodes, key=_ranking(group, view, looks_ahead=looks_ahead), default=None)
 
 
-def _find_yield_obstacle(node: str, group: Group, view: ClusterView) -> str:
+def _find_yield_obstacle(node: str, group: Group, view: ClusterView, is_planned: bool) -> str:
     prepared = replicated_data.assume_prepared(group, node, view)
     return (
         find_obstacle(node, prepared, view)
         or explain_manual_only(node, group, view)
         or database_eligibility.explain_possible_loss(node, prepared, view)
+        or (explain_planned_loss(node, group, view) if is_planned else "")
     )
 
 
-def find_stranded_groups(node: str, group: Group, view: ClusterView) -> dict[str, str]:
+def find_stranded_groups(node: str, group: Group, view: ClusterView, *, is_planned: bool = False) -> dict[str, str]:
     """Return the groups that could not obey their rules if this group moved to the node, each with the reason."""
     if group.name not in view.yielding_groups:
         return {}
@@ -252,21 +256,21 @@ def find_stranded_groups(node: str, group: Group, view: ClusterView) -> dict[str
         if pinned := group_rules.explain_pinned(other, view):
             stranded |= {name: pinned} if is_placed else {}
             continue
-        target = select_node_to_yield_to(other, after, looks_ahead=False)
+        target = select_node_to_yield_to(other, after, looks_ahead=False, is_planned=is_planned)
         if target is None:
-            stranded[name] = _describe_yield_obstacles(other, after)
+            stranded[name] = _describe_yield_obstacles(other, after, is_planned)
         elif problem := find_preflight_problem(target, other, after):
             stranded[name] = concat(target, ": ", problem)
         after = after.with_group_on(name, target or "")
     return stranded
 
 
-def _describe_yield_obstacles(group: Group, view: ClusterView) -> str:
+def _describe_yield_obstacles(group: Group, view: ClusterView, is_planned: bool) -> str:
     anchor = view.groups.get(group.rules.with_group)
     if anchor is not None and group.find_candidate(node := anchor.assignment.node) is None:
         return _describe_foreign_node(node, group, view)
     nodes = group.nodes_by_priority if anchor is None else [anchor.assignment.node]
-    return join_texts("; ", (concat(node, ": ", _find_yield_obstacle(node, group, view)) for node in nodes))
+    return join_texts("; ", (concat(node, ": ", _find_yield_obstacle(node, group, view, is_planned)) for node in nodes))
 
 
 def _describe_foreign_node(node: str, group: Group, view: ClusterView) -> str:
@@ -285,7 +289,7 @@ def _describe_foreign_node(node: str, group: Group, view: ClusterView) -> str:
 
 def explain_collateral_stop(node: str, group: Group, view: ClusterView) -> str:
     """Return which running group could not obey its rules after a move of this group to the node, or ""."""
-    for name, reason in find_stranded_groups(node, group, view).items():
+    for name, reason in find_stranded_groups(node, group, view, is_planned=True).items():
         if group_rules.has_live_holder(view.groups[name], view):
             return msg(
                 "placement.rule_would_strand",
@@ -344,12 +348,17 @@ def explain_slot_loss(node: str, group: Group, view: ClusterView) -> str:
     )
 
 
+def explain_planned_loss(node: str, group: Group, view: ClusterView) -> str:
+    """Return what a move to the node would lose that a failover may lose, but no planned move. Each of them asks."""
+    return explain_slot_loss(node, group, view)
+
+
 def find_planned_move_problem(node: str, group: Group, view: ClusterView) -> str:
     """Return why a group that could stay on its node should not move to this eligible node, or ""."""
     return (
         find_preflight_problem(node, group, view)
+        or explain_planned_loss(node, group, view)
         or explain_collateral_stop(node, group, view)
-        or explain_slot_loss(node, group, view)
     )
 
 
@@ -410,8 +419,8 @@ def describe_ineligible_nodes(group: Group, view: ClusterView, *, without: Itera
         node: find_obstacle(node, group, view)
         or find_preflight_problem(node, group, view)
         or explain_manual_only(node, group, view)
+        or explain_planned_loss(node, group, view)
         or explain_collateral_stop(node, group, view)
-        or explain_slot_loss(node, group, view)
         for node in nodes
     }
     return join_texts("; ", (concat(node, ": ", reason) for node, reason in reasons.items() if reason)) or msg(

@@ -251,7 +251,8 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
     """Move a group gracefully off a node that is leaving.
 
     If no other node can take the group, a node that shuts down stops it and a drained node keeps it. A drained node
-    also keeps it while the only other node has a preflight problem, or while the move would stop another group.
+    also keeps it while the only other node has a preflight problem, or while the move would stop another group. Only a
+    shutdown justifies the loss of what is not replicated.
     """
     group = builder.groups[name]
     holder = group.assignment.node
@@ -265,6 +266,8 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
     if group.promotions and node_selection.is_holder_unfit(group, builder.view):
         # As in a failover, a current instance is tried despite its lag.
         group = replace(group, promotions={key: replace(record, faults={}) for key, record in group.promotions.items()})
+    if node is not None and (loss := node_selection.explain_planned_loss(node, group, builder.view)):
+        return None if is_drained else _mark_degraded(group, builder.view, concat(cause, "; ", loss))
     if node is not None and (must_leave or not find_objection(node, group, builder.view)):
         pre_switchover_sync.move_without_loss(builder, name, node, cause)
     elif must_leave:

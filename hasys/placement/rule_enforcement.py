@@ -25,6 +25,9 @@ def yield_node(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride
     if group.is_moving or group.assignment.node in group.seen.override_epochs:
         return None  # Another move now would cut the graceful stop of the previous holder short.
     node = node_selection.select_node_to_yield_to(group, builder.view)
+    loss = node_selection.explain_planned_loss(node, group, builder.view) if node is not None else ""
+    if loss and not _yields_to_move(group, builder.view):
+        return Phase.DEGRADED, concat(cause, "; ", loss)
     needs_sync = node is not None and bool(group.outdated_data_reason(node))
     if node is not None and needs_sync and database_eligibility.can_prepare(group, builder.view):
         if not _has_sync_timed_out(builder, group):
@@ -41,6 +44,18 @@ def yield_node(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride
     else:
         builder.move_group(name, node, cause, "MoveStarted")
     return None
+
+
+def _yields_to_move(group: Group, view: ClusterView) -> bool:
+    """Return whether a group that the rules name is out of service because it moves or fails over.
+
+    A planned move has asked for losses before it began. A first start and ``hasys start`` can wait.
+    """
+    for other in (view.groups[name] for name in group.rules.mandatory if name in view.groups):
+        is_automatic = other.assignment.epoch > 1 and not other.assignment.operation
+        if other.assignment.previous_node or (is_automatic and other.phase not in (Phase.RUNNING, Phase.DEGRADED)):
+            return True
+    return False
 
 
 def _has_sync_timed_out(builder: DecisionBuilder, group: Group) -> bool:

@@ -49,7 +49,8 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
     for data in () if prepared else data_of(group):
         if reason := data.explain_unprepared(node, view):
             return reason
-    return node_selection.find_preflight_problem(node, group, view) if group.assignment.node else ""
+    problem = node_selection.find_preflight_problem(node, group, view) if group.assignment.node else ""
+    return problem or node_selection.explain_planned_loss(node, group, view)
 
 
 def _find_rule_obstacle(node: str, group: Group, view: ClusterView) -> str:

@@ -21,6 +21,7 @@ from hasys.model.placement_records import Assignment, GroupRecord, Phase, Resour
 from hasys.placement import agent_loss, node_selection, what_if
 from hasys.placement.decide import evaluate_placement
 from hasys.placement.operations import SLOT_WAIT_SECONDS
+from hasys.store.sites.switchover import list_blockers
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
 from tests.support.placement.builders import with_changes
@@ -114,3 +115,55 @@ def test_slot_delays_neither_a_shutdown_nor_a_failover(problems: dict[str, str])
     assert decide_node(make_cluster(problems, last_heard=0.0, confirmed=0.0)) == "n2"
     view = make_cluster(problems)
     assert agent_loss.is_replaceable(view.groups["db"], view.nodes["n1"], view)
+
+
+def test_site_switchover_needs_a_copy_of_each_logical_slot() -> None:
+    def find_blockers(problems: dict[str, str]) -> list[str]:
+        view = make_cluster(problems)
+        nodes = view.nodes | {"n2": replace(view.nodes["n2"], site="busan")}
+        return list(list_blockers("busan", replace(view, nodes=nodes), groups_run=True, prepared=True))
+
+    [blocker] = find_blockers(BROKEN)
+    assert has_message(blocker, "placement.slots_would_be_lost", names="feed", cause=CAUSE)
+    assert not find_blockers(COPIED)
+
+
+def with_rival(view: ClusterView, node: str, **changes: object) -> ClusterView:
+    """Add a group on the node, from which the database must stay apart."""
+    db = replace(view.groups["db"], rules=PlacementRules(apart_from=("web",)))
+    web = Group(
+        "web",
+        db.candidates,
+        resources=(Resource("Application", "app", node, 3, ResourceState.RUNNING),),
+        record=GroupRecord(Assignment(node, 3), Phase.RUNNING),
+    )
+    groups = {"db": db, "web": with_changes(web, may_hold=frozenset({node}), **changes)}
+    return make_view(*view.nodes.values(), groups=groups, operations=view.operations)
+
+
+def test_switchover_displaces_no_group_that_would_lose_a_slot() -> None:
+    operation = replace(SWITCHOVER, group="web")
+    refusal = decide(with_rival(make_cluster(BROKEN, operation), "n2"), NOW).operations["op"].message
+    assert has_message(refusal, "placement.slots_would_be_lost")
+    assert decide_node(with_rival(make_cluster(COPIED, operation), "n2")) == "n2"
+
+
+def test_new_rule_moves_the_group_once_its_slots_are_copied() -> None:
+    group = evaluate_placement(with_rival(make_cluster(BROKEN), "n1")).groups["db"]
+    assert (group.assignment.node, group.phase) == ("n1", Phase.DEGRADED)
+    assert has_message(group.record.reason, "placement.slots_would_be_lost")
+    assert decide_node(with_rival(make_cluster(COPIED), "n1")) == "n2"
+
+
+def test_slot_does_not_delay_the_failover_of_another_group() -> None:
+    failover = {"assignment": Assignment("n1", 4, "n2", 3, revoked=True), "phase": Phase.FAILING_OVER, "resources": ()}
+    view = with_rival(make_cluster(BROKEN), "n1", **failover)
+    web = with_changes(view.groups["web"], may_hold=frozenset({"n2"}))
+    assert decide_node(replace(view, groups=view.groups | {"web": web})) == "n2"
+
+
+def test_group_stays_on_a_node_that_was_removed_from_it_until_its_slots_are_copied() -> None:
+    for problems, node in ((BROKEN, "n1"), (COPIED, "n2")):
+        view = make_cluster(problems)
+        group = replace(view.groups["db"], candidates=(Candidate("n2", 2),))
+        assert decide_node(replace(view, groups={"db": group})) == node
