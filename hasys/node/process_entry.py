@@ -65,9 +65,6 @@ def run_core_role(role: str, path: Path) -> None:
     elif role == "store":
         from hasys.store.main import run
     else:
-        from hasys.reconciler.kind_loader import keep_late_sources
         from hasys.reconciler.main import run
-
-        keep_late_sources()
 
     run_role(role, load(path), run)

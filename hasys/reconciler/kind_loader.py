@@ -4,8 +4,6 @@ The cache never holds a resource whose kind is not loaded. A Standby has therefo
 and no other component has to allow for a missing kind.
 """
 
-import logging
-import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from importlib import import_module
@@ -14,7 +12,6 @@ from pkgutil import iter_modules
 import anyio
 from anyio import to_thread
 
-import hasys
 from hasys.api.schema.adoption_records import Step
 from hasys.api.schema.kinds import RESOURCES, Resource, ref_of
 from hasys.api.schema.node_steps.backup_steps import SERVICE as BACKUPS
@@ -25,28 +22,8 @@ from hasys.reconciler.components import Components
 from hasys.resources.registry import load_implementation
 from hasys.util.async_commands import run_abandonable
 from hasys.util.features import Hook, missing_feature
-from hasys.util.source_snapshot import SourceSnapshot
 from hasys.v1 import objects_pb2 as pb
 
-log = logging.getLogger(__name__)
-
-LATE_PACKAGES = (
-    "api.schema", "comparison", "config.state", "conversion", "directories", "linux", "model", "monitors", "ocf",
-    "reconciler", "resources", "util",
-    "features.drills.agent", "features.drills.sandbox",
-    "features.protect.agent",
-    "features.migration.adoption", "features.migration.agent", "features.migration.importing",
-    "features.backups.agent", "features.backups.database_location", "features.backups.mariadb",
-    "features.backups.restic", "features.backups.restore",
-)  # fmt: skip
-"""The packages from which the agent imports modules after its start."""
-_EARLY_MODULES = (
-    "anyio.streams.buffered", "anyio.streams.tls", "google.protobuf.json_format", "hasys.directories.native",
-    "hasys.guard.output_filter",
-)  # fmt: skip
-"""What the kinds need besides those sources and the standard library. An upgrade replaces these files too."""
-IMPORT_RETRIES, RETRY_SECONDS = 10, 1.0
-"""An import from the standard library can fail while an upgrade is replacing the files of Python."""
 COMPARISON, COMPARISON_DELAY_SECONDS = "comparison", 2.0
 """The comparison of nodes is loaded like a kind, once the groups have had time to start."""
 _LEFTOVER_RECORDS = {"ocf_resource": "ocf.*"}
@@ -65,13 +42,6 @@ WIRE_DATA_RISKS: Hook[Callable[[Components, Callable[[str], Sequence[Resource]]]
 )
 WIRE_BACKUPS: Hook[_Wire] = Hook("hasys.features.backups.agent.wiring:wire")
 WIRE_RESTORES: Hook[Callable[[Components], None]] = Hook("hasys.features.backups.agent.restores.service:wire")
-
-
-def keep_late_sources() -> None:
-    """Make every later import get the version of hasys that is installed now."""
-    for name in _EARLY_MODULES:
-        import_module(name)
-    sys.meta_path.insert(0, SourceSnapshot(hasys, LATE_PACKAGES))
 
 
 def import_kind(field: str) -> _Wire | None:
@@ -127,12 +97,12 @@ class KindLoader:
         self._held_changes: list[_Change] = []
 
     async def load(self, field: str) -> None:
-        """Import a kind and create its node services, unless that has been done."""
+        """Import a kind and create its node services, unless that has been done. A failure ends the agent."""
         if field not in self._unloaded:
             return
         async with self._lock:
             if field in self._unloaded:
-                if wire := await self._import_with_retry(field):
+                if wire := await run_abandonable(import_kind, field, limiter=self._limiter):
                     await wire(self._agent)
                 self._unloaded.remove(field)
 
@@ -192,19 +162,6 @@ class KindLoader:
         self._apply(WatchBatch(changes))
         self._released.set()
         self._released = anyio.Event()
-
-    async def _import_with_retry(self, field: str) -> _Wire | None:
-        """Import a kind in a thread. A lasting failure ends the agent, so that the next one loads everything anew."""
-        for _ in range(IMPORT_RETRIES):
-            try:
-                return await self._import(field)
-            except (ImportError, OSError) as e:
-                log.warning("cannot load the code for %s resources yet: %s", field, e)
-                await anyio.sleep(RETRY_SECONDS)
-        return await self._import(field)
-
-    async def _import(self, field: str) -> _Wire | None:
-        return await run_abandonable(import_kind, field, limiter=self._limiter)
 
 
 def _group_of(obj: pb.Object) -> str:

@@ -13,6 +13,7 @@ import ssl
 import sys
 from contextlib import suppress
 from dataclasses import replace
+from importlib import import_module
 from pathlib import Path
 
 from hasys.linux.procfs import read_value, started_at
@@ -22,7 +23,6 @@ from hasys.resources.postgresql.handover.state import read_handover
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.patroni_checks import EndpointSettings, ServerHealth, passes_check
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
-from hasys.util import late_libraries
 from hasys.util.http_server import HttpResponse, HttpServer, ServerOptions
 
 log = logging.getLogger("hasys.patroni_checks")
@@ -197,7 +197,7 @@ def _create_tls_context(settings: EndpointSettings) -> ssl.SSLContext | None:
 
 def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
-    late_libraries.load("asyncpg")
+    import_module("asyncpg")  # The first check must not wait for this import.
     asyncio.run(Endpoint(Path(sys.argv[1])).run())
 
 

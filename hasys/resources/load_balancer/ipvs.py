@@ -12,6 +12,7 @@ from contextlib import closing
 from dataclasses import field, replace
 from enum import StrEnum
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -20,7 +21,6 @@ from anyio import to_thread
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.util import late_libraries
 from hasys.util.async_commands import CommandRunner
 
 FLAG_PERSISTENT, FLAG_FALLBACK, FLAG_HASH_PORT = 0x1, 0x8, 0x10
@@ -170,10 +170,7 @@ class KernelIpvs(Ipvs):
 
     async def preflight_error(self) -> str:
         """Return why this node cannot run a load balancer, or "" if it can. The module is not loaded."""
-        try:
-            await to_thread.run_sync(late_libraries.load, "pyroute2")  # A takeover must not wait for this import.
-        except ImportError as e:
-            return str(e)
+        await to_thread.run_sync(import_module, "pyroute2")  # A takeover must not wait for this import.
         available = _is_ipvs_module_loaded() or await self._modprobe("--dry-run", "ip_vs")
         return (
             ""
@@ -212,8 +209,6 @@ class KernelIpvs(Ipvs):
             return await to_thread.run_sync(partial(_call_with_client, function, *args))
         except OSError as e:
             raise TemporaryError(f"IPVS: {e.strerror or e}") from None
-        except ImportError as e:
-            raise TemporaryError(str(e)) from None
 
 
 def _is_ipvs_module_loaded() -> bool:
@@ -233,7 +228,8 @@ def _set_sysctl(name: str, value: str) -> bool:
 
 
 def _call_with_client(function: Any, *args: Any) -> Any:
-    pyroute2 = late_libraries.load("pyroute2")
+    import pyroute2
+
     try:
         with closing(pyroute2.IPVS()) as client:
             return function(client, *args)
@@ -278,7 +274,7 @@ def _apply_changes(client: Any, frontend: Frontend, changes: Sequence[IpvsChange
         client.dest(
             operation.value,
             service=_service_message(frontend),
-            dest=late_libraries.load("pyroute2").IPVSDest(addr=backend.address, port=backend.port, **attrs),
+            dest=import_module("pyroute2").IPVSDest(addr=backend.address, port=backend.port, **attrs),
         )
 
 
@@ -295,7 +291,7 @@ def _service_message(frontend: Frontend, config: VirtualService | None = None) -
     if config is not None:
         attrs |= {"sched_name": config.scheduler, "timeout": config.persistence}
         attrs["flags"] = {"flags": config.flags, "mask": MANAGED_FLAGS}
-    return late_libraries.load("pyroute2").IPVSService(**attrs)
+    return import_module("pyroute2").IPVSService(**attrs)
 
 
 _FORWARDING_BY_CODE = {0: Forwarding.NAT, 1: Forwarding.DIRECT, 2: Forwarding.TUNNEL, 3: Forwarding.DIRECT}

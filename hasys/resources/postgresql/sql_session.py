@@ -3,7 +3,6 @@
 The client library is imported when the first replica runs, so an agent without a replica does not pay for it.
 """
 
-import functools
 from typing import Any
 
 import anyio
@@ -12,7 +11,6 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.settings import DATABASE, FALLBACK_DATABASE, ROLE
-from hasys.util import late_libraries
 
 QUERY_TIMEOUT_SECONDS = 5.0
 """The default timeout for a query."""
@@ -58,9 +56,10 @@ class QueryFailed(HasysError):
         """Whether the server may be serving other clients despite this error."""
 
 
-@functools.cache
 def _asyncpg() -> Any:
-    return late_libraries.load("asyncpg")
+    import asyncpg
+
+    return asyncpg
 
 
 def _error_types() -> tuple[type[Exception], ...]:

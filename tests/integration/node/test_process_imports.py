@@ -7,15 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from tests import ROOT
 from tests.support.process_imports import create_members, modules_at_start
 
-UPGRADE_SCRIPT = """
+LATE_IMPORT_SCRIPT = """
 import os, sys
 import hasys.__main__
 from hasys.util.role_lock import RoleLock
 
-def remove_package_and_import(lock):
+def import_each_part(lock):
     from hasys.api.schema.kinds import RESOURCES
     from hasys.model.adoption import PRODUCT_NAMES
     from hasys.reconciler.kind_loader import BACKUPS, COMPARISON, RUN_ADOPTION_STEP, import_kind
@@ -23,8 +22,6 @@ def remove_package_and_import(lock):
     def load_product(name):
         RUN_ADOPTION_STEP.require().__globals__["load_product"](name)
 
-    assert hasys.__path__ == [os.path.abspath("hasys")]
-    os.unlink("hasys")
     before = set(sys.modules)
     loads = [(import_kind, kind.field) for kind in RESOURCES.values()] + [(load_product, p) for p in PRODUCT_NAMES]
     loads += (import_kind, COMPARISON), (import_kind, BACKUPS)
@@ -36,11 +33,11 @@ def remove_package_and_import(lock):
         assert not os.wait()[1], name
     os._exit(0)
 
-RoleLock.acquire = remove_package_and_import
+RoleLock.acquire = import_each_part
 sys.argv = ["hasys", "agent", "run", "--config", sys.argv[1]]
 hasys.__main__.main()
 """
-"""Starts an agent from a link to the package, removes the link, and then imports each late part on its own."""
+"""Starts an agent and then imports each late part on its own."""
 UNUSED_BY_ALL = {"asyncpg", "click", "cryptography", "opentelemetry", "pyroute2", "rich", "sqlite3", "unittest"}
 UNUSED_BY_SUPERVISORS = {"_hashlib", "_ssl", "asyncio", "google.protobuf", "grpc"}
 
@@ -89,12 +86,10 @@ def test_process_starts_without_unused_libraries(
     assert not loaded & (UNUSED_BY_ALL | unused)
 
 
-def test_agent_loads_every_kind_after_an_upgrade_has_removed_its_files(cluster_dir: Path, tmp_path: Path) -> None:
-    (tmp_path / "hasys").symlink_to(ROOT / "hasys")
-    arguments = [sys.executable, "-c", UPGRADE_SCRIPT, cluster_dir / "n1/node.yaml"]
-    result = subprocess.run(arguments, capture_output=True, text=True, check=False, cwd=tmp_path)
-    assert result.returncode == 0, f"{result.stderr}\nextend LATE_PACKAGES in hasys/reconciler/kind_loader.py"
+def test_running_agent_can_load_each_kind_first(cluster_dir: Path) -> None:
+    arguments = [sys.executable, "-c", LATE_IMPORT_SCRIPT, cluster_dir / "n1/node.yaml"]
+    result = subprocess.run(arguments, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
     late = set(result.stdout.split())
     assert "hasys.resources.postgresql.replica" in late
-    libraries = {name for name in late if name.partition(".")[0] not in ("hasys", *sys.stdlib_module_names)}
-    assert not libraries, "extend _EARLY_MODULES in hasys/reconciler/kind_loader.py"
+    assert not late & UNUSED_BY_ALL

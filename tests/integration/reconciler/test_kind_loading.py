@@ -92,7 +92,6 @@ class Imports:
 @pytest.fixture
 def imports(monkeypatch: pytest.MonkeyPatch) -> Imports:
     monkeypatch.setattr(kind_loader, "import_kind", imports := Imports())
-    monkeypatch.setattr(kind_loader, "RETRY_SECONDS", 0)
     return imports
 
 
@@ -264,13 +263,8 @@ async def receive_address(config: NodeConfig) -> list[str]:
     return list(agent.cache.resources("web"))
 
 
-async def test_import_that_fails_during_an_upgrade_of_python_is_repeated(config: NodeConfig, imports: Imports) -> None:
-    imports.failures = kind_loader.IMPORT_RETRIES
-    assert await receive_address(config) == ["ip"]
-
-
-async def test_import_that_keeps_failing_ends_the_agent(config: NodeConfig, imports: Imports) -> None:
-    imports.failures = kind_loader.IMPORT_RETRIES + 1
+async def test_failed_import_ends_the_agent(config: NodeConfig, imports: Imports) -> None:
+    imports.failures = 1
     with pytest.raises(ExceptionGroup) as caught:
         await receive_address(config)
     assert caught.group_contains(ModuleNotFoundError)
