@@ -21,7 +21,7 @@ import anyio
 from bench.monitors import cpu_seconds
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import Machine
-from hasys.model.cluster_level import ROUTINE_OPERATIONS
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
 from hasys.reconciler.monitoring.fact_reporter import CHECK_SECONDS, FactReporter
 from hasys.reconciler.monitoring.incomplete_checks import IncompleteChecks
@@ -52,7 +52,7 @@ class FakeLeader:
 def cluster_objects(services: Sequence[str]) -> Iterator[pb.Object]:
     """Yield a cluster with one group on two nodes for each service."""
     cluster = pb.Object()
-    cluster.cluster.metadata.name, cluster.cluster.status.level = "bench", ROUTINE_OPERATIONS
+    cluster.cluster.metadata.name, cluster.cluster.status.level = "bench", BASE_LEVEL
     yield cluster
     for service in services:
         group, metadata = pb.Group(metadata=pb.Metadata(name=service)), pb.Metadata(name="server", group=service)

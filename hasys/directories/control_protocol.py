@@ -81,8 +81,8 @@ class Settings:
     """The seconds between two verifications, or 0 to verify only on request."""
     round_every: float = 30.0
     """The seconds between two batches to a replica at another site."""
-    announces_exclusions: bool = False
-    """Whether every member understands :class:`hasys.directories.protocol.messages.ExclusionsInUse`."""
+    announces_exclusions: bool = True
+    """Only a worker of 0.6.0 reads this."""
     write_back: tuple[str, ...] = ()
     """The names of the directories in write-back mode. Only a primary uses this, so a change restarts no worker."""
     departing: tuple[str, ...] = ()

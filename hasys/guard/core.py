@@ -44,7 +44,7 @@ from hasys.lease.connectivity_probe import decode as decode_probe
 from hasys.lease.frozen_groups import FreezeScope
 from hasys.lease.group_hold_rules import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
-from hasys.model import cluster_level, compat
+from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.network_faults import InterfaceFault
@@ -143,21 +143,19 @@ class Guard:
         now = self.now()
         if holder.schedule.is_due(now):
             message, targets = holder.make_keepalive(now, self.health())
-            if self.persistent_state.level >= cluster_level.GROUPS_IN_USE:
-                lingering = tuple(
-                    (group, epoch, self.fences.is_fencing(group))
-                    for group, epoch in self.persistent_state.held_groups_with_non_addresses
-                    if group not in holder.frozen
-                )
-                cannot_self_fence = self.fences.emergency_reset.is_disabled
-                if lingering or cannot_self_fence:
-                    message = replace(message, lingering=lingering, cannot_self_fence=cannot_self_fence)
-            if holder.instances and self.persistent_state.level >= cluster_level.FARMS:
+            lingering = tuple(
+                (group, epoch, self.fences.is_fencing(group))
+                for group, epoch in self.persistent_state.held_groups_with_non_addresses
+                if group not in holder.frozen
+            )
+            cannot_self_fence = self.fences.emergency_reset.is_disabled
+            if lingering or cannot_self_fence:
+                message = replace(message, lingering=lingering, cannot_self_fence=cannot_self_fence)
+            if holder.instances:
                 message = replace(
                     message, instances=holder.instances.states_for_keepalive(), share_seq=holder.instances.share_seq
                 )
-            if self.persistent_state.level >= cluster_level.FREEZING:
-                message = holder.add_freeze_report(message, now)
+            message = holder.add_freeze_report(message, now)
             self.deps.sockets.send(
                 targets, encode(message, self.deps.key), now, all_networks=holder.schedule.was_broadcast
             )
@@ -232,11 +230,8 @@ class Guard:
                 "; ", filter(None, [message, policy_problem, self._node_problem, self._cold_start.problem])
             ),
             networks=self.networks or (),
-            disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX)
-            and self.persistent_state.level >= cluster_level.DISK_FAILED,
-            takeover_groups=self.takeover.ready_groups(self.now())
-            if self.persistent_state.level >= cluster_level.TAKEOVER_READINESS
-            else None,
+            disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX),
+            takeover_groups=self.takeover.ready_groups(self.now()),
         )
 
     def set_network_faults(self, faults: tuple[InterfaceFault, ...]) -> None:
@@ -501,10 +496,9 @@ class Guard:
         holder, agent = self.deps.holder, self.persistent_state.agent
         is_requested = self.agent_connected_at < self.deps.agent_stop_announced_at() <= self.now()
         has_lease = holder.lease_status(self.now())[0]
-        has_older_leader = self.persistent_state.level < cluster_level.STEP_ASIDE  # It names no replaceable groups.
         crashed = self._programs.find_crashed_groups(self.deps.read_service_report().vital)
         replaceable = (*holder.replaceable, *(g for g in holder.replaceable_after_crash if g in crashed))
-        if is_requested or (has_older_leader and (holder.policy == MAJORITY or has_lease)):
+        if is_requested:
             self.apply(holder.revoke_all_groups(reason))
         elif has_lease and (revoked := [e for group in replaceable for e in holder.revoke_group(group, reason)]):
             self.apply(revoked)
@@ -520,7 +514,7 @@ class Guard:
         )
         if (tiebreaker := self.takeover.tiebreaker) is None:
             self.apply(self.step_aside.fence_replaced_groups(self._clone_detector, self.now()))
-        elif self.persistent_state.level >= cluster_level.STEP_ASIDE:
+        else:
             self.apply(self.step_aside.yield_groups(tiebreaker, self.now()))
 
     def _expect_agent_restart(self) -> None:

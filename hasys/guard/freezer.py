@@ -20,7 +20,6 @@ from hasys.guard.undelivered_reports import FenceReport
 from hasys.lease.frozen_groups import FreezeScope, FrozenGroup
 from hasys.lease.holder_actions import Effect
 from hasys.linux.cgroup_firewall import Firewall
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 
 LOCK_SEARCH_SECONDS = 10.0
@@ -45,9 +44,8 @@ class Freezer:
 
     def scope_of(self, group: str) -> FreezeScope:
         """Return when the group may be frozen. A mounted disk, for example, is written even by a frozen group."""
-        persistent = self._state.persistent
-        stored = persistent.plans.get(group)
-        if stored is None or not (stored.permitted and stored.cgroups) or persistent.level < cluster_level.FREEZING:
+        stored = self._state.persistent.plans.get(group)
+        if stored is None or not (stored.permitted and stored.cgroups):
             return FreezeScope.NEVER
         is_covered = all(isinstance(entry, AddressEntry | CgroupEntry | FuseEntry) for entry in stored.entries)
         return stored.plan.freeze if is_covered and self._deps.machine.can_freeze(stored.cgroups) else FreezeScope.NEVER

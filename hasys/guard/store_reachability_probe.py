@@ -8,7 +8,6 @@ from hasys.guard.event_loop import Timer
 from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest, encode
-from hasys.model import cluster_level
 
 INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS = 0.5, 0.1
 """The interval between two rounds of probes: normally, and while the leader does not answer keep-alives."""
@@ -42,11 +41,10 @@ class StoreProber:
             self.start()
 
     def start(self) -> None:
-        """Run a round of probes and schedule the next. Nothing is sent until every store supports probes."""
+        """Run a round of probes and schedule the next."""
         urgent = self._deps.holder.schedule.was_broadcast
-        if self._state.persistent.level >= cluster_level.PROBES:
-            self._large = not self._large and not urgent
-            self._send_probe_round(large=self._large)
+        self._large = not self._large and not urgent
+        self._send_probe_round(large=self._large)
         self._timer = self._deps.loop.call_at(
             self._deps.clock() + (URGENT_INTERVAL_SECONDS if urgent else INTERVAL_SECONDS), self.start
         )

@@ -16,7 +16,6 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from hasys.api.client import Client, Context, join_manager, keep_servers, load_context
 from hasys.api.client.caller_certificate_identity import MANAGER, parse_subject
-from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.api.schema.user_roles import MANAGER_GROUP_PREFIX, Permissions, manager_administrators_group
 from hasys.manager.auth.accounts import User
@@ -186,18 +185,8 @@ class WatchedCluster:
         self._on_change()
 
     async def _follow_objects(self) -> None:
-        """Watch the cluster's objects. If an older cluster rejects a kind as unknown, retry without that kind."""
+        """Watch the cluster's objects."""
         kinds = [*WATCHED_KINDS, "Manager", ACCESS_KIND]
-        while True:
-            try:
-                return await self._watch_objects(kinds)
-            except UnknownKind as error:
-                if error.kind not in kinds:
-                    raise
-                kinds.remove(error.kind)
-                self.state.supports_users = ACCESS_KIND in kinds
-
-    async def _watch_objects(self, kinds: Sequence[str]) -> None:
         if not self.state.has_objects and self.outages.reachability is Reachability.NO_MAJORITY:
             await self._load_objects_without_quorum(kinds)
         first = True
@@ -206,7 +195,6 @@ class WatchedCluster:
                 self._objects_loaded.clear()
                 self.state.clear_objects()
             first = False
-            self.state.supports_users = ACCESS_KIND in kinds
             events = self.state.apply_object_changes(response.changes, response.resource_version)
             if is_synced := any(change.type == api.WatchResponse.SYNCED for change in response.changes):
                 self._objects_loaded.set()

@@ -11,7 +11,7 @@ from itertools import count
 from hasys.api.client.resumable_watch import event_position
 from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.api.schema.internal_commands import is_internal
-from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of, unwrap_resource
+from hasys.api.schema.kinds import Ref, metadata, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.api.schema.redaction import hide_command
@@ -22,6 +22,7 @@ from hasys.api.schema.visibility import Visibility
 from hasys.manager.last_failovers import LastFailovers
 from hasys.manager.seen_events import SeenEvents
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
 from hasys.model.placement_records import NodeState
@@ -98,8 +99,6 @@ class ClusterState:
         self._events: deque[tuple[int, objects.Event]] = deque(maxlen=MAX_RECENT_EVENTS)
         self._rights_cache: dict[tuple[str, tuple[str, ...]], Permissions] = {}
         """The permissions by user name and directory groups. Entries are computed on demand and cleared on changes."""
-        self.supports_users = True
-        """False if the cluster's version has no per-user permissions. Every user may then view everything."""
         self._last_event = (0, 0)
         self._seen_events = SeenEvents()
         self._deleted_groups: set[str] = set()
@@ -331,17 +330,14 @@ class ClusterState:
         self.revision += 1
         return self.revision
 
-    # ------------------------------------------------------------ authorization
     @property
-    def lacks_per_user_permissions(self) -> bool:
-        """Whether some member of the cluster does not support per-user permissions yet."""
-        levels = [obj.cluster.status.level for ref, obj in self._objects.items() if ref.kind == "Cluster"]
-        return not self.supports_users or any(current < KINDS["Access"].level for current in levels)
+    def is_too_old(self) -> bool:
+        """Whether the cluster has yet to be upgraded to the oldest release that this version works with."""
+        return any(obj.cluster.status.level < BASE_LEVEL for ref, obj in self._objects.items() if ref.kind == "Cluster")
 
+    # ------------------------------------------------------------ authorization
     def rights(self, user_name: str, directory_groups: tuple[str, ...] = ()) -> Permissions:
-        """Return a user's permissions as the cluster computes them. In a legacy cluster, every user is a viewer."""
-        if self.lacks_per_user_permissions:
-            return Permissions(Role.VIEWER)
+        """Return a user's permissions as the cluster computes them."""
         key = (user_name, directory_groups)
         if key not in self._rights_cache:
             accesses = [obj.access for ref, obj in self._objects.items() if ref.kind == "Access"]

@@ -84,7 +84,7 @@ def _build_update(
 
 def _cluster_summary(cluster: WatchedCluster, requester: Requester, now: float) -> pb.ClusterNews:
     """Return the fields of a cluster that every user receives, even one without a role in that cluster."""
-    summary = pb.ClusterNews(id=cluster.id, name=cluster.name, older=cluster.state.lacks_per_user_permissions)
+    summary = pb.ClusterNews(id=cluster.id, name=cluster.name, older=cluster.state.is_too_old)
     set_prose(summary, trouble=cluster.error)
     summary.manager, summary.ceiling = cluster.manager_name, cluster.state.ceiling_of(cluster.manager_name)
     role = cluster.rights(requester.current_user).highest_role

@@ -555,12 +555,8 @@ class ClusterView:
     """In the last-node mode, the voter whose absence began it."""
     token_nodes: frozenset[str] = frozenset()
     """In the last-node mode, the only nodes that get groups."""
-    farms: bool = True
-    """Whether every member supports groups of mode Farm."""
-    prepares_moves: bool = True
-    """Whether every member supports recording the destination of a planned move."""
     confirms_moves: bool = True
-    """Whether every member confirms that its promotable instances keep up when it is such a destination."""
+    """Whether a planned move waits until the destination confirms that its promotable instances keep up."""
     changing_groups: frozenset[str] = frozenset()
     """The groups whose parts an unfinished command is changing."""
     primary_site: str = ""

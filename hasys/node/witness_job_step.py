@@ -15,7 +15,6 @@ from hasys.api.schema.node_steps.replies import (
 from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.node import jobs
@@ -32,8 +31,7 @@ async def run(config: NodeConfig, name: str) -> None:
         operation = (await cluster.get("Operation", name)).operation
         if not is_pending_job_step(operation, config.name):
             return
-        level = max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects)
-        as_answer = operation.spec.wants_reply and level >= NODE_REPLIES
+        as_answer = operation.spec.wants_reply
         result = pb.RunResult(exited=True)
         try:
             if IS_WINDOWS:

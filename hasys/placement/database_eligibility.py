@@ -58,7 +58,7 @@ def can_prepare(group: Group, view: ClusterView) -> bool:
     """Return whether the group is serving, so that its primaries can bring a destination in sync."""
     holder = view.nodes.get(group.assignment.node)
     is_serving = holder is not None and not condition_of(holder, view).is_lost and not group.is_moving
-    return view.prepares_moves and is_serving and group.phase in (Phase.RUNNING, Phase.DEGRADED)
+    return is_serving and group.phase in (Phase.RUNNING, Phase.DEGRADED)
 
 
 def usable_histories(group: Group, resource: str) -> dict[str, DatabaseHistory]:

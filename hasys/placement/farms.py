@@ -145,7 +145,7 @@ def reconcile(builder: DecisionBuilder) -> None:
     The buckets of a node that no longer serves are reassigned immediately. A mere rebalancing waits until the previous
     change is complete.
     """
-    for name in [name for name, group in builder.groups.items() if group.farm and builder.view.farms]:
+    for name in [name for name, group in builder.groups.items() if group.farm]:
         farm = builder.groups[name]
         before = farm.record.shares
         for instance in instances_by_node(farm, builder.view).values():

@@ -53,16 +53,6 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if adoptions.is_pinned(group):
         _record_phase(builder, name, adoptions.reconcile(builder, name))
         return
-    if group.farm and not builder.view.farms:
-        _record_phase(
-            builder,
-            name,
-            (
-                Phase.BLOCKED,
-                msg("placement.farm_unsupported", "mode Farm requires every member to run a version that supports it"),
-            ),
-        )
-        return
     if blocked := _block_on_possible_takeover(builder, name):
         _record_phase(builder, name, blocked)
         return

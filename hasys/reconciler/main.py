@@ -208,7 +208,6 @@ class Agent(Components):
             self._drills.run_requested,
             self.config.path,
             restart_group=lambda group, only: self._require_group(group).restart_in_place(only),
-            get_level=lambda: self.cache.level,
             get_fencings=self.cache.fencings.values,
             get_drill_progress=lambda: self._drills.progress,
         )

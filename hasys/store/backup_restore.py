@@ -13,7 +13,7 @@ import secrets
 import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
@@ -195,8 +195,7 @@ def advance_generation(
     retained = [obj for obj in state.objects if not (generation.is_restore and obj.HasField("manager"))]
     del state.objects[:]
     state.objects.extend(retained)
-    level = max((obj.cluster.status.level for obj in state.objects), default=0)
-    _advance_replica_records(state, replace(generation, level=level), sources)
+    _advance_replica_records(state, generation, sources)
     for obj in state.objects:
         if not obj.HasField("event") and not obj.HasField("operation"):  # or watchers would assume no change
             unwrap(obj).metadata.resource_version = state.index

@@ -47,10 +47,9 @@ def build_object_sync_command(
             profile=config.profile,
             timing=timing_to_proto(config.initial_cluster_timing()),
             detection=detection_to_proto(config.detection),
+            last_node=pb.ClusterSpec.Serve,
         )
         status = pb.ClusterStatus(level=max_supported_cluster_level.highest_common_level(levels.values()))
-        if status.level >= cluster_level.LAST_NODE:
-            spec.last_node = pb.ClusterSpec.Serve
         cluster = pb.Cluster(metadata=pb.Metadata(name=config.cluster), spec=spec, status=status)
         command.mutations.add(put_spec=wrap(cluster), expect_absent=True)
         event = cluster_event("ClusterCreated", name=config.cluster, profile=config.profile)
@@ -89,7 +88,7 @@ def _delete_removed_member_nodes(command: store_pb2.Command, stores: set[str], m
             if member.is_administration_server:
                 servers.add(name)
     cluster = machine.cluster()
-    if servers and cluster is not None and machine.cluster_level >= cluster_level.ROUTINE_OPERATIONS:
+    if servers and cluster is not None:
         desired = wrap(cluster)
         desired.cluster.status.removed_servers.extend(sorted(servers.difference(cluster.status.removed_servers)))
         command.mutations.add(put_status=desired, expect_version=cluster.metadata.resource_version)
@@ -132,15 +131,18 @@ def build_generation_gap_command(machine: ClusterStateMachine, generations_behin
 def build_raise_level_command(
     config: NodeConfig, machine: ClusterStateMachine, stores: tuple[Member, ...] | None, levels: Mapping[str, int]
 ) -> store_pb2.Command | None:
-    """Return the command that raises the cluster level once every member has reported a higher one, or None."""
+    """Return the command that raises the cluster level once every member has reported a higher one, or None.
+
+    A level from before 0.6.0 rises to ``BASE_LEVEL`` although members are absent: this version uses those features.
+    """
     cluster = machine.cluster()
-    if cluster is None or machine.cluster_level >= max_supported_cluster_level.LEVEL:
+    if cluster is None or cluster.status.level >= max_supported_cluster_level.LEVEL:
         return None
     names = {m.name for m in (config.store_members if stores is None else stores)}
     supported = max_supported_cluster_level.highest_common_level(
         levels.get(name, cluster_level.BASE_LEVEL) for name in names
     )
-    if supported <= machine.cluster_level:
+    if supported <= cluster.status.level:
         return None
     command = _build_cluster_status_command(cluster, level=supported)
     command.mutations.add(record=cluster_event("LevelRaised", name=cluster.metadata.name, level=str(supported)))

@@ -9,13 +9,15 @@ from hasys.config.arbiter import parse_location
 from hasys.config.policy_mode import Mode, StepNumber
 from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, PolicyRecord
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.two_node_replica_record import take_from_lost_owner
 from hasys.store.policy_record_conversion import policy_record_message, policy_record_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+
+OWNED_KINDS = tuple(name for name, kind in RESOURCES.items() if kind.has_owned_record)
+"""The kinds of resources whose replica record a node of a pair can own."""
 
 
 def current_record(machine: ClusterStateMachine, config: NodeConfig) -> PolicyRecord:
@@ -44,8 +46,6 @@ def pair_of(record: PolicyRecord, members: Iterable[Member]) -> frozenset[str]:
 
 def find_left_behind(machine: ClusterStateMachine, learners: Iterable[str]) -> frozenset[str]:
     """Return the nodes that neither vote nor run, by an operator's confirmation. No step waits for them."""
-    if machine.cluster_level < cluster_level.SURVIVOR:
-        return frozenset()
     return frozenset(name for name in learners if (node := machine.node(name)) and node.status.fence_confirmed)
 
 
@@ -56,12 +56,6 @@ def write_record(machine: ClusterStateMachine, record: PolicyRecord) -> store_pb
     desired = wrap(cluster)
     desired.cluster.status.policy.CopyFrom(policy_record_message(record))
     return store_pb2.Mutation(put_status=desired, expect_version=cluster.metadata.resource_version)
-
-
-def owned_kinds(machine: ClusterStateMachine) -> tuple[str, ...]:
-    """Return the kinds of resources whose replica record a node of a pair can own."""
-    levels = {name: kind.record_owner_level for name, kind in RESOURCES.items()}
-    return tuple(name for name, level in levels.items() if level is not None and level <= machine.cluster_level)
 
 
 def may_transfer_replica_records(record: PolicyRecord) -> bool:
@@ -84,7 +78,7 @@ def transfer_replica_records(machine: ClusterStateMachine, record: PolicyRecord)
             _take_from_primary(desired.group.status, record)
         elif not record.excludes(stored.group.status.assignment.node):
             group = stored.group.metadata.name
-            names = {ref_of(obj).name for kind in owned_kinds(machine) for obj in machine.list(kind, group)}
+            names = {ref_of(obj).name for kind in OWNED_KINDS for obj in machine.list(kind, group)}
             _give_to_primary(desired.group.status, names)
         if desired != stored:
             mutations.append(

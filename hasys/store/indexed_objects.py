@@ -71,7 +71,7 @@ class ObjectIndex:
         self.total_bytes = 0
         """The encoded size of all objects, including events and operations."""
         self.level = highest_common_level(())
-        """The cluster level from the Cluster object, or this member's own level until that object exists."""
+        """The level that the Cluster object stores, or this member's own level until that object exists."""
         self._by_kind: dict[str, dict[Ref, pb.Object]] = {}
         self._sizes: dict[Ref, int] = {}
         """The encoded size of each object, cached because asking a message for its size encodes it."""

@@ -19,7 +19,6 @@ from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.replacement_request import Replacement
 from hasys.conversion.records import write_record
-from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -121,8 +120,7 @@ def build_state(machine: ClusterStateMachine, config: NodeConfig, request: Repla
     for obj, group, resources in list_groups(state):
         if group.find_candidate(config.name):
             _rewrite_group(obj, group, resources, config.name, request)
-    if (cluster := machine.cluster()) is not None and cluster.status.level >= cluster_level.APPLICATIONS:
-        _drain_until_prepared(state, peer)
+    _drain_until_prepared(state, peer)
     for obj, before in zip(state.objects, originals, strict=True):
         if obj.HasField("cluster"):
             obj.cluster.status.replaced_servers[peer.name] = request.generation

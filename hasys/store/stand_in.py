@@ -6,7 +6,6 @@ import sys
 from collections.abc import Callable
 
 from hasys.config import NodeConfig
-from hasys.model import cluster_level
 from hasys.model.placement_records import NodeState
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util import commands
@@ -38,7 +37,7 @@ async def run_when_awaited(config: NodeConfig, machine: ClusterStateMachine, is_
         node, awaited = machine.node(config.name), []
         if node is None or node.status.state == NodeState.READY or not is_led_pair():
             ready_at = loop.time()
-        elif loop.time() - ready_at >= AGENT_START_SECONDS and machine.cluster_level >= cluster_level.STEP_ASIDE:
+        elif loop.time() - ready_at >= AGENT_START_SECONDS:
             groups = (obj.group for obj in machine.list("Group"))
             awaited = [group.metadata.name for group in groups if is_awaited(config.name, group.status)]
         delay = min(2 * delay, MAX_RETRY_SECONDS) if awaited else CHECK_SECONDS

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of, unwrap
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.store.indexed_objects import ObjectIndex
 from hasys.store.transaction import FINISHED_STATES, CommandRefused, Transaction
@@ -146,7 +147,7 @@ class ClusterStateMachine:
     @property
     def cluster_level(self) -> int:
         """The cluster level that every member supports; see :mod:`hasys.model.cluster_level`."""
-        return self._store.level
+        return max(self._store.level, BASE_LEVEL)
 
     def members_of(self, group: str) -> Mapping[Ref, pb.Object]:
         """Return the resources and monitors of a group. The mapping is valid only until the next change."""

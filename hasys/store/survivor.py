@@ -167,7 +167,7 @@ class Survivor:
             if source:
                 record = data.without_peer(record, source, is_at_risk=False)
             elif is_unknown:
-                generation = NewGeneration(is_restore=True, level=self.machine.cluster_level)
+                generation = NewGeneration(is_restore=True)
                 record = data.in_new_generation(record, generation, "")
             if group.name in self.standalone and source == node:
                 record = data.with_external_writes(record, node)

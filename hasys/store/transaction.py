@@ -11,11 +11,11 @@ from hasys.api.schema.farm_expansion import forbidden_changed_field, is_run_by_g
 from hasys.api.schema.kinds import KINDS, Ref, Resource, copy_object, has_same_labels, ref_of, unwrap, unwrap_resource
 from hasys.api.schema.protobuf_time_conversion import duration, seconds, timing_of
 from hasys.api.schema.resource_claims import are_both_farms
-from hasys.model import cluster_level
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
 from hasys.model.timing import InvalidTiming
+from hasys.store import old_formats
 from hasys.store.indexed_objects import ObjectIndex
 from hasys.store.limits import MAX_EVENT_BYTES, MAX_GROUP_MEMBERS, MAX_MUTATIONS, MAX_OBJECT_BYTES, MAX_STATE_BYTES
 from hasys.v1 import objects_pb2 as pb
@@ -82,7 +82,7 @@ class Transaction:
                 self._record_event(mutation.record)
             else:
                 raise CommandRefused("Invalid", msg("transaction.unknown_change", "unknown kind of change"))
-        for group in self._grown_groups if self._store.level >= cluster_level.GROUP_SIZE_LIMIT else ():
+        for group in self._grown_groups if old_formats.limits_group_size(self._store.level) else ():
             if len(self._group_resources_and_monitors(group)) > MAX_GROUP_MEMBERS:
                 raise CommandRefused(
                     "TooLarge",
@@ -234,7 +234,8 @@ class Transaction:
         labels_changed = not has_same_labels(current, requested)
         if not spec_changed and not labels_changed:
             return
-        if field := forbidden_changed_field(old, desired, self._store.level):
+        may_change_sticky = old_formats.allows_sticky_changes(self._store.level)
+        if field := forbidden_changed_field(old, desired, may_change_sticky=may_change_sticky):
             subject = (
                 msg("transaction.the_virtual_ip", "the virtual IP")
                 if ref.kind == "VirtualIP"

@@ -11,7 +11,7 @@ from hasys.api.client.damage_reporter import DamageReporter
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
-from hasys.model import cluster_level, event_catalog
+from hasys.model import event_catalog
 from hasys.model.disk_space import describe_shortage
 from hasys.model.errors import HasysError
 from hasys.store.state_machine import ClusterStateMachine
@@ -61,8 +61,6 @@ class WitnessDisk:
 
     async def update(self, space: mpb.DiskSpace) -> None:
         """Report a shortage or its end. After a ``HasysError``, the next call repeats the event."""
-        if self._machine.cluster_level < cluster_level.STEP_ASIDE:
-            return  # An older leader would show the report as the metrics of an idle node.
         if self._is_low is None:
             self._is_low = self._has_open_warning()
         warning = describe_shortage(

@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import group_steps
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused, TimedOut
 from hasys.model.replica_rebuild import RebuildRequest, no_other_primary_message
@@ -55,10 +54,6 @@ def plan_rebuild(objects: Sequence[pb.Object], group_name: str, node: str, names
 
     Raises ``NotFound``, or ``Refused`` if the replica on ``node`` may be the only good one.
     """
-    level = max(obj.cluster.status.level for obj in objects if obj.HasField("cluster"))
-    if level < cluster_level.ROUTINE_OPERATIONS:
-        feature = msg("feature.replica_rebuild", "rebuilding a replica")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.ROUTINE_OPERATIONS))
     group = next((o.group for o in objects if o.HasField("group") and o.group.metadata.name == group_name), None)
     if group is None:
         raise NotFound(msg("replica_rebuild.no_group", "group {group} not found; see 'hasys status'", group=group_name))

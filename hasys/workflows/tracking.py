@@ -1,7 +1,7 @@
 """Record a multi-step command in the cluster, so that ``hasys status`` names its remedy if the client dies.
 
-A command must be tracked before the first step after which the service would not return by itself. Below the required
-cluster level, and for users other than administrators, commands run without a record.
+A command must be tracked before the first step after which the service would not return by itself. For users other than
+administrators, commands run without a record.
 """
 
 import asyncio
@@ -21,7 +21,6 @@ from hasys.api.schema.unfinished_commands import (
     describe_in_progress,
     is_claimed,
 )
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.util.cancellation import finish_despite_cancellation
@@ -43,13 +42,13 @@ class Superseded(Refused):
 class TrackedCommand:
     """The record of a command that this process runs."""
 
-    def __init__(self, cluster: Client, record: pb.UnfinishedCommand, *, is_supported: bool) -> None:
+    def __init__(self, cluster: Client, record: pb.UnfinishedCommand) -> None:
         self.is_finished = False
         """Set this before raising an error that leaves nothing to complete or undo."""
         self.superseded: Superseded | None = None
         self._cluster = cluster
         self._record = record
-        self._is_stored = is_supported
+        self._is_stored = True
         self._lock = asyncio.Lock()
         """Keeps a heartbeat from overtaking a change."""
 
@@ -111,7 +110,7 @@ async def track_command(
         name=NAME_PREFIX + subject, id=secrets.token_hex(8), group="" if "." in subject else subject, command=command,
         remedy=remedy, host=socket.gethostname(), expiry=expiry, undo=undo,
     )  # fmt: skip
-    tracked = TrackedCommand(cluster, record, is_supported=status.level >= cluster_level.UNFINISHED_COMMANDS)
+    tracked = TrackedCommand(cluster, record)
     heartbeats = asyncio.create_task(tracked.send_heartbeats(asyncio.current_task()))
     try:
         tracked.is_finished = _find_record(status, subject) is None  # Nothing has been changed yet.

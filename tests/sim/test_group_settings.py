@@ -222,16 +222,12 @@ def test_edit_on_a_terminal_refuses_a_monitor_that_would_fail(
     assert stored(cluster) != before
 
 
-def test_restart_names_its_programs_and_needs_an_upgraded_cluster(
-    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_restart_names_its_programs(cluster: SimulatedCluster) -> None:
     assert has_message(run(cluster, "restart db mariadb --dry-run"), "restart.effect", names="db-server")
     assert "'db-server'" in cluster.run("restart", "db", "db-sever").terminal.getvalue()
     for empty in ("", "app/"):  # A script's variable may be empty.
         assert has_message(cluster.run("restart", "db", empty).terminal.getvalue(), "placement.resource_not_found")
     assert has_message(cluster.run("restart", "db", "db-data").terminal.getvalue(), "restart.not_a_program")
-    monkeypatch.setattr("hasys.model.cluster_level.ONLINE_SETTINGS", cluster.machine.cluster_level + 1)
-    assert has_message(cluster.run("restart", "db", "--yes").terminal.getvalue(), "feature.restart_in_place")
 
 
 def test_apply_on_a_terminal_can_be_cancelled_but_needs_no_answer(

@@ -174,21 +174,3 @@ def test_list_of_ports_needs_no_brackets(cluster: SimulatedCluster) -> None:
     run(cluster, "stop db; config set db farm.stickyPorts=80,443")
     assert cluster.machine.group("db").spec.farm.sticky_ports == [80, 443]
     assert cluster.run("config", "set", "db", "farm.stickyPorts=https").exit_status == 1
-
-
-def test_new_features_are_refused_until_the_cluster_is_upgraded(
-    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    create(cluster, f"mode: Farm, {PAIR}", SystemdUnit="unit: web.service", Monitor="tcp: {port: 80}")
-    before = stored(cluster)
-    monkeypatch.setattr("hasys.model.cluster_level.ONLINE_SETTINGS", cluster.machine.cluster_level + 1)
-    for arguments, feature in {
-        "db farm.stickyPorts=443": "sticky_ports",
-        "monitor/monitor nodes=n1": "monitor_nodes",
-        "n1 log.keep=5": "online_settings",
-        "cluster log.keep=5": "online_settings",
-    }.items():
-        process = cluster.run("config", "set", *arguments.split())
-        assert process.exit_status == 1
-        assert has_message(process.terminal.getvalue(), f"feature.{feature}"), process.terminal.getvalue()
-    assert stored(cluster) == before

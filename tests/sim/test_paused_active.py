@@ -18,7 +18,6 @@ from hasys.conversion.records import in_sync_set_message
 from hasys.directories.control_protocol import Role, State, StoreRequest
 from hasys.directories.protocol.environment_interfaces import StoreResponse
 from hasys.lease.wire import KeepAlive
-from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import Change, resolve_divergence
 from hasys.reconciler.replicas.directory.store_requests import StoreRequestHandler
@@ -138,7 +137,7 @@ class ResumedAgent:
         self._store, self._node = world.store, world.nodes["n1"]
         context = SimpleNamespace(
             local=SimpleNamespace(node="n1", is_two_node=True, can_take_over=True, data_dir=data_dir, run_dir=data_dir),
-            cache=SimpleNamespace(groups={}, level=STEP_ASIDE, cluster_generation=0),
+            cache=SimpleNamespace(groups={}, cluster_generation=0),
             store=self,
             is_overridden=lambda group: False,
             is_thawed_to_stop=lambda group: False,

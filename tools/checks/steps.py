@@ -19,14 +19,7 @@ RELEASE = {
     "test": "test",
     **CI,
     "planted-bugs": "planted-bugs",
-    "upgrade-0.6.0": "upgrade HASYS_OLD=19474455",
-    "upgrade-0.5.0": "upgrade HASYS_OLD=e7ca1a2a",
-    "upgrade-0.4.0-fixed": "upgrade HASYS_OLD=4b9a1772",
-    "upgrade-0.4.0": "upgrade HASYS_OLD=0c3db104 ARGS='-k rolling_upgrade_keeps'",
-    "upgrade-0.3.1": "upgrade HASYS_OLD=3412b891 ARGS='-k rolling_upgrade_keeps'",
-    "upgrade-0.3.0": "upgrade HASYS_OLD=5144097a",
-    "upgrade-0.2.0": "upgrade HASYS_OLD=43edfad3 ARGS='-k rolling_upgrade_keeps'",
-    "upgrade-0.1.0": "upgrade HASYS_OLD=72836f7e",
+    "upgrade": "upgrade",
     **{
         suite: f"{suite} HASYS_SAMPLE=1"
         for suite in (

@@ -9,7 +9,6 @@ from google.protobuf.message import Message
 
 from hasys.api.schema.field_rules import Problem, fields_of
 from hasys.api.schema.kinds import Ref, Resource, copy_object, ref_of, resource_kind, spec_of, unwrap, unwrap_resource
-from hasys.model.cluster_level import FARM_STICKY_CHANGES
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE, farm_of, instance_name, is_instance
 from hasys.model.placement_records import Phase
@@ -139,16 +138,13 @@ def _is_stopped(group: pb.Group) -> bool:
     return stopped_by_operator or bool(group.metadata.owner)
 
 
-def forbidden_changed_field(old: pb.Object, new: pb.Object, level: int) -> str:
-    """Return the path of a field of a group or virtual IP that changed although it may not change now, or "".
-
-    ``level`` is the cluster level.
-    """
+def forbidden_changed_field(old: pb.Object, new: pb.Object, *, may_change_sticky: bool) -> str:
+    """Return the path of a field of a group or virtual IP that changed although it may not change now, or ""."""
     if old.virtual_ip.spec.address != new.virtual_ip.spec.address:
         return "spec.address"
     if old.group.spec.mode != new.group.spec.mode:
         return "spec.mode"
-    if level >= FARM_STICKY_CHANGES and _is_stopped(old.group):
+    if may_change_sticky and _is_stopped(old.group):
         return ""
     return _changed_hash_field(old.group.spec.farm, new.group.spec.farm)
 

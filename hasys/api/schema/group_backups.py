@@ -9,7 +9,6 @@ from hasys.api.schema.field_rules import Problem
 from hasys.api.schema.kinds import RESOURCES, Ref, Resource, copy_object, kind_name, resource_kind, unwrap_resource
 from hasys.api.schema.post_apply_state_checks import PendingState
 from hasys.model.backup_location import check_location
-from hasys.model.cluster_level import HIGHEST_FEATURE_LEVEL
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
 from hasys.model.snapshots import RESTORED_LABEL, Snapshot, find_mass_change
@@ -45,7 +44,7 @@ def with_stored_settings(obj: pb.Object, stored: pb.Object | None) -> pb.Object:
     if completed.HasField("group"):
         keep_stored_settings(completed.group.spec, None if stored is None else stored.group)
     elif stored is not None and (resource := unwrap_resource(completed)) is not None:
-        resource_kind(resource).complete_spec(resource, unwrap_resource(stored), HIGHEST_FEATURE_LEVEL)
+        resource_kind(resource).complete_spec(resource, unwrap_resource(stored))
     return completed
 
 

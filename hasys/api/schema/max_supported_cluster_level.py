@@ -7,7 +7,7 @@ not need this module, because only stores report a level. A guard receives the c
 from collections.abc import Iterable
 
 from hasys.api.schema.kinds import KINDS
-from hasys.model.cluster_level import BASE_LEVEL, HIGHEST_FEATURE_LEVEL
+from hasys.model.cluster_level import HIGHEST_FEATURE_LEVEL
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
@@ -16,11 +16,8 @@ LEVEL = max(HIGHEST_FEATURE_LEVEL, *(kind.level for kind in KINDS.values()))
 
 
 def highest_common_level(levels: Iterable[int]) -> int:
-    """Return the highest cluster feature level that all members support, given the level of each.
-
-    Older members report 0, which counts as :data:`BASE_LEVEL`. Without members, return this version's level.
-    """
-    return min((level or BASE_LEVEL for level in levels), default=LEVEL)
+    """Return the highest level that all members support, or this version's if there are none."""
+    return min(levels, default=LEVEL)
 
 
 def check_supported(required: int) -> None:

@@ -4,7 +4,6 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.protobuf_time_conversion import seconds
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -40,12 +39,12 @@ def check_replication(spec: pb.PostgreSQLSpec) -> Iterator[Problem]:
         yield "spec.maxLag", msg("validation.max_lag_needs_asynchronous", "applies only to replication: Asynchronous")
 
 
-def complete_replication(database: pb.PostgreSQL, stored: pb.PostgreSQL | None, level: int) -> None:
+def complete_replication(database: pb.PostgreSQL, stored: pb.PostgreSQL | None) -> None:
     """Make the remote replicas of a new database asynchronous, and keep the setting of an existing one.
 
     A database from an earlier version has no value, which means Fallback. Its guarantee must not weaken unasked.
     """
-    if database.spec.HasField("remote_synchronous") or level < cluster_level.POSTGRESQL_OPERATIONS:
+    if database.spec.HasField("remote_synchronous"):
         return
     if stored is None:
         database.spec.remote_synchronous = pb.PostgreSQLSpec.Never

@@ -6,7 +6,6 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCES, ref_of
 from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.gateway_limits import MAX_GROUPS
 from hasys.v1 import objects_pb2 as pb
@@ -54,9 +53,7 @@ _REPLICA_NEEDS_PROMOTION = msg(
 )
 
 
-def check_two_node_replication(
-    objects: Iterable[pb.Object], view: StateReader, policy: str, level: int = cluster_level.POSTGRESQL_OPERATIONS
-) -> Iterator[Fault]:
+def check_two_node_replication(objects: Iterable[pb.Object], view: StateReader, policy: str) -> Iterator[Fault]:
     """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts.
 
     Groups that must be apart are refused too if the policy has takeovers.
@@ -69,7 +66,7 @@ def check_two_node_replication(
     for obj in objects:
         lacks_consent = obj.HasField("replicated_directory") and not obj.replicated_directory.spec.both_may_write
         if obj.HasField("postgresql"):
-            if obstacle := _find_database_obstacle(policy, level):
+            if obstacle := _find_database_obstacle(policy):
                 yield Fault(ref_of(obj), "kind", obstacle)
             elif obj.postgresql.spec.replication != pb.PostgreSQLSpec.Synchronous:
                 yield Fault(ref_of(obj), "spec.replication", _ONLY_SYNCHRONOUS)
@@ -152,8 +149,8 @@ def _check_group_count(objects: list[pb.Object], view: StateReader) -> Iterator[
         yield Fault(ref_of(applied[-1]), "kind", message)
 
 
-def _find_database_obstacle(policy: str, level: int) -> str:
-    """Return why a cluster with two voters, this two-node policy and this level cannot have a PostgreSQL, or ""."""
+def _find_database_obstacle(policy: str) -> str:
+    """Return why a cluster with two voters and this two-node policy cannot have a PostgreSQL, or ""."""
     if not policy:  # A cluster that was created with more voters has no ownership tokens.
         return _DATABASE_NEEDS_WITNESS
     if policy == _ALONE_ALLOWED:
@@ -162,9 +159,6 @@ def _find_database_obstacle(policy: str, level: int) -> str:
             "with policy alone-allowed, both nodes would run a primary while the link between them is down: add a "
             "witness, or use policy safe, gateway or arbiter",
         )
-    if level < cluster_level.POSTGRESQL_OPERATIONS:
-        feature = msg("validation.feature_two_node_database", "PostgreSQL on two nodes without a witness")
-        return cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS)
     return ""
 
 

@@ -18,7 +18,7 @@ from hasys.api.schema.protobuf_time_conversion import event_time
 from hasys.api.server.agent_reports import MAX_MESSAGE_CHARS
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.resources_service import ResourcesService, retry_write_on_errors
-from hasys.model import cluster_level, event_catalog
+from hasys.model import event_catalog
 from hasys.model.adoption import PRODUCT_NAMES, AdoptionPhase, AdoptionProgress
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Conflict, NotFound, Refused
@@ -46,10 +46,6 @@ class AdoptionsService:
     async def begin(self, request: api_pb2.BeginAdoptionRequest, call: CallContext) -> api_pb2.ApplyResponse:
         """Create the groups together with their record, in one transaction."""
         call.caller.require_admin(msg("permission.adopt", "adopt services"))
-        if self._machine.cluster_level < cluster_level.MIGRATION_LEVEL:
-            raise Refused(
-                cluster_level.upgrade_required_message("'hasys protect --from'", cluster_level.MIGRATION_LEVEL)
-            )
         planned = request.adoption
         groups = [obj.group for obj in request.objects if obj.HasField("group")]
         participants = _participants(planned.nodes, groups)

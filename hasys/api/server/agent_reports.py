@@ -20,7 +20,6 @@ from hasys.api.schema.prose_fields import clear_codes, clear_codes_if_too_large,
 from hasys.api.schema.protobuf_time_conversion import event_time, seconds
 from hasys.api.server import divergence_updates, proof_updates
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
-from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.model.coded_messages import msg
 from hasys.model.event_catalog import PEER_REASONS
 from hasys.model.log_format import escape_to_one_line
@@ -358,15 +357,13 @@ def _record_run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateM
         return "is not running", None
     new = copy_object(old)
     result = new.operation.status.run
-    if run.result.progress_seconds and machine.cluster_level >= LARGE_DATA:
+    if run.result.progress_seconds:
         result.progress_seconds = run.result.progress_seconds
         return "", new
     result.CopyFrom(run.result)
     result.ClearField("progress_seconds")
     result.output = run.result.output[-MAX_OUTPUT_CHARS:]
-    if machine.cluster_level < NODE_REPLIES:
-        result.ClearField("reply")
-    elif len(result.reply.encode()) > MAX_REPLY_BYTES:
+    if len(result.reply.encode()) > MAX_REPLY_BYTES:
         result.reply = Answer.of_error(too_large()).encode()
     if not result.outcome:
         set_prose(result, outcome=msg("api.run_ended", "ended"))

@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 
 from hasys.api.client.caller_certificate_identity import ADMIN, MANAGER, NODE, Caller
 from hasys.api.schema.errors import Denied, ElevationRequired, Fault, Invalid, Relist
-from hasys.api.schema.kinds import KINDS, Ref, copy_object, kind_of, ref_of, unwrap
+from hasys.api.schema.kinds import Ref, copy_object, kind_of, ref_of, unwrap
 from hasys.api.schema.operation_validation import MAINTENANCE_TYPES, drilled_groups
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.schema.user_roles import Permissions, Role
@@ -34,7 +34,6 @@ from hasys.api.server.permissions import (
     rule_of,
 )
 from hasys.api.server.response_permission_filter import ResponseFilter
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound
 from hasys.store.state_machine import ClusterStateMachine
@@ -132,19 +131,6 @@ class Authorizer:
                 await asyncio.wait((next_response,))
             await responses.aclose()
 
-    def must_forward_as_member(self, path: str, caller: Caller) -> bool:
-        """Return whether this member must forward a call to the leader under its own identity, not the caller's.
-
-        That is necessary while the leader may be too old to know users and managers. Raise :class:`Denied` if the call
-        needs more than the Viewer role.
-        """
-        if _bypasses_authorizer(caller) or self._accesses.cluster_supports_roles:
-            return False
-        rule = rule_of(path.removeprefix("/hasys.v1."))
-        if rule.role > Role.VIEWER:
-            raise self._build_denied_error(rule, caller, "")
-        return True
-
     def is_administrator(self, caller: Caller) -> bool:
         """Return whether the caller has an administrator's permissions in this call.
 
@@ -211,12 +197,6 @@ class Authorizer:
                     raise Invalid(problems)
 
     def _build_denied_error(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
-        if not self._accesses.cluster_supports_roles:
-            return Denied(
-                cluster_level.upgrade_required_message(
-                    msg("feature.user_roles", "any access other than viewing"), KINDS["Access"].level
-                )
-            )
         scope = (
             msg("authorization.scope_group", "group {group}", group=group)
             if group and rule.scope is Scope.GROUP

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from hasys.api.client.caller_certificate_identity import MANAGER, Caller
 from hasys.api.schema.errors import Denied
-from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of
+from hasys.api.schema.kinds import Ref, metadata, ref_of
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
 from hasys.model import business_groups
 from hasys.model.coded_messages import msg
@@ -34,18 +34,13 @@ class AccessIndex:
         self._reload()
         machine.subscribe(self._on_applied)
 
-    @property
-    def cluster_supports_roles(self) -> bool:
-        """Whether every member supports Access and Manager objects. Until then, users and managers are viewers."""
-        return self._machine.cluster_level >= KINDS["Access"].level
-
     def permissions_of(self, caller: Caller) -> Permissions:
         """Return the caller's permissions.
 
         Raise :class:`Denied` for an unenrolled manager or a user without any role.
         """
         ceiling = self._manager_max_role(caller) if caller.role == MANAGER else Role.ADMINISTRATOR
-        if not self.cluster_supports_roles or caller.user is None:
+        if caller.user is None:
             return Permissions(Role.VIEWER)
         user = caller.user
         accesses = [
@@ -70,8 +65,6 @@ class AccessIndex:
 
     def _manager_max_role(self, caller: Caller) -> Role:
         """Return the highest role with which the manager may act."""
-        if not self.cluster_supports_roles:
-            return Role.VIEWER
         hint = msg("authorization.enroll_hint", "run 'hasys manager invite' on a node to enroll it")
         obj = self._machine.get(Ref("Manager", "", caller.name))
         if obj is None or obj.manager.spec.certificate != caller.certificate:
@@ -134,14 +127,11 @@ class AccessIndex:
         self.changed_at = self._machine.revision
 
 
-_PERMISSION_KINDS = ("Group", "Access", "Manager", "Cluster")
+_PERMISSION_KINDS = ("Group", "Access", "Manager")
 
 
 def _permission_inputs(obj: pb.Object) -> object:
     """Return the values of an object that permissions depend on."""
-    match obj.WhichOneof("kind"):
-        case "cluster":
-            return obj.cluster.status.level
-        case "group":
-            return dict(labels) if (labels := obj.group.metadata.labels) else {}
+    if obj.HasField("group"):
+        return dict(obj.group.metadata.labels)
     return metadata(obj).uid, metadata(obj).generation

@@ -6,12 +6,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.api.client.caller_certificate_identity import MANAGER, NODE
+from hasys.api.client.caller_certificate_identity import NODE
 from hasys.api.join import certificate_channel as channel
 from hasys.api.schema.errors import Denied
 from hasys.api.server.call_context import CallContext
 from hasys.config import NodeConfig
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.util.certificate_validity import parse_issuer, read_subjects
@@ -32,14 +31,12 @@ class ClientRenewals:
         self._version: object = None
         self._replies: dict[bytes, channel.Reply] = {}
 
-    async def renew(self, call: CallContext, level: int) -> api.RenewCertificateResponse:
+    async def renew(self, call: CallContext) -> api.RenewCertificateResponse:
         """Return the certificate that the authorized caller should use. Raises ``Denied`` or ``Refused``."""
         if call.caller.forwarded or call.caller.role == NODE:
             raise Denied(
                 msg("api.renewal_denied", "only a client that is connected directly can renew its certificate")
             )
-        if call.caller.role == MANAGER and level < cluster_level.CA_REPLACEMENT:
-            raise Refused(msg("api.renewal_needs_upgrade", "upgrade all members to renew a web manager's certificate"))
         reply = await asyncio.shield(self._get_reply(call))  # A caller that gives up must not free the helper's place.
         if reply.error:
             raise Refused(reply.error)

@@ -18,7 +18,6 @@ from hasys.api.schema.unfinished_commands import (
 )
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.resources_service import retry_write_on_errors
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.command_limits import MAX_RECORDS_BYTES
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
@@ -47,9 +46,7 @@ class CommandTracker:
         """Store, renew or remove a record. Raise ``Refused`` if another running command has its name."""
         # Administrators run the remedy as root, so nobody with fewer rights may write it.
         call.caller.require_admin(msg("permission.run_commands", "run commands"))
-        record, level = request.command, cluster_level.UNFINISHED_COMMANDS
-        if self._machine.cluster_level < level:
-            raise Refused(cluster_level.upgrade_required_message("TrackCommand", level))
+        record = request.command
         if not record.name.startswith(NAME_PREFIX):
             raise Invalid(
                 (), msg("unfinished_command.invalid_name", "the name must begin with {prefix}", prefix=NAME_PREFIX)

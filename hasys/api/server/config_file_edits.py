@@ -4,8 +4,6 @@ The content can be changed by applying a manifest or by editing the file on the 
 """
 
 from hasys.api.schema.kinds import Ref, ref_of
-from hasys.api.schema.kinds.config_file import KIND
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound, Refused
 from hasys.store.state_machine import ClusterStateMachine
@@ -57,6 +55,4 @@ def with_edited_content(request: api_pb2.SaveFileRequest, machine: ClusterStateM
     new = pb.Object()
     new.CopyFrom(stored)
     new.config_file.spec.content, new.config_file.spec.encoding = request.content, request.encoding
-    if (feature := KIND.feature_level(new.config_file)) and feature[1] > machine.cluster_level:
-        raise Refused(cluster_level.upgrade_required_message(*feature))
     return new

@@ -23,7 +23,6 @@ from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server import difference_updates, shared_config_differences
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.lease.wire import parse_secret
-from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Conflict, NotFound, Refused
@@ -133,7 +132,7 @@ class DifferencesService:
         reports. Later they count like a difference, which prevents neither a failover nor planned work.
         """
         group = self._machine.group(view.name)
-        if group is None or not view.redundant or self._machine.cluster_level < cluster_level.ROUTINE_OPERATIONS:
+        if group is None or not view.redundant:
             return
         reports, active = self._current_reports(group), differences.reference_node(group)
         nodes = sorted(node for node, role in view.nodes.items() if role in ("Active", "Standby") and node != active)
@@ -223,7 +222,6 @@ class DifferencesService:
     async def exchange(self, request: api.ExchangeFactsRequest, call: CallContext) -> api.ExchangeFactsResponse:
         """Compare a node's facts with those of the other nodes, and return the keys that it must examine."""
         call.caller.require_node(request.node, msg("permission.report", "report status"))
-        self._require_level()
         for name in [name for name in self._reports if self._machine.group(name) is None]:
             del self._reports[name]
         response = api.ExchangeFactsResponse(digest_key=self._digest_key)
@@ -319,13 +317,7 @@ class DifferencesService:
         group = self._machine.group(name)
         if group is None:
             raise NotFound(msg("api.group_not_found", "group {group!r} does not exist", group=name[:80]))
-        self._require_level()
         return group
-
-    def _require_level(self) -> None:
-        if self._machine.cluster_level < cluster_level.ROUTINE_OPERATIONS:
-            feature = msg("feature.comparison", "the comparison of nodes")
-            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.ROUTINE_OPERATIONS))
 
 
 def _copy(group: pb.Group) -> pb.Group:

@@ -352,14 +352,6 @@ class ApiServer:
             self._issuers.check(pem)
         return caller
 
-    def _identity_for_forwarding(self, path: str, context: Any) -> Caller:
-        """Return the identity under which a call is forwarded to the leader, which is normally the caller's.
-
-        It is this member's own while the leader may be too old to support users.
-        """
-        caller = self.authenticate(context)
-        return Caller(NODE, self._config.name) if self._authorizer.must_forward_as_member(path, caller) else caller
-
     def _require_same_generation(self, method: RpcMethod, caller: Caller) -> None:
         """Refuse the agent of another survivor, which would replace its replicas before an operator has chosen."""
         if caller.role == NODE and self.may_compete(caller.name) and method.path.startswith("/hasys.v1.Resources/"):
@@ -424,9 +416,7 @@ class ApiServer:
                 if (stale := parse_stale_request(method, request, is_isolated=self._is_isolated())) is not None:
                     response = await serve(stale, CallContext(self.authenticate(context), context.time_remaining()))
                     return response.SerializeToString()
-                return await self._forwarder.forward_unary(
-                    path, request, self._identity_for_forwarding(path, context), context
-                )
+                return await self._forwarder.forward_unary(path, request, self.authenticate(context), context)
             except HasysError as e:
                 await context.abort(*to_status(e))
                 raise AssertionError("unreachable") from None
@@ -449,9 +439,7 @@ class ApiServer:
                                 raise Unavailable(msg("api.leader_elected", "a leader was elected: try again"))
                             yield response.SerializeToString()
                 self._require_still_member()
-                async for item in self._forwarder.stream(
-                    path, request, self._identity_for_forwarding(path, context), context
-                ):
+                async for item in self._forwarder.stream(path, request, self.authenticate(context), context):
                     yield item
             except HasysError as e:
                 await context.abort(*to_status(e))

@@ -13,7 +13,6 @@ from hasys.api.server.assignment_check import explain_not_assigned
 from hasys.config import TAKEOVER_POLICIES
 from hasys.conversion.records import group_record, in_sync_set_of, write_record
 from hasys.lease.policy_change import PolicyRecord
-from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
@@ -43,11 +42,8 @@ class PeerReports:
             if report.status.HasField("directory") and report.key.group in view.groups:
                 self._leaderships.setdefault(report.key.group, {})[request.node] = view.leader_since
 
-    def check(self, request: api_pb2.ChangeCopySetRequest, view: ClusterView | None, level: int) -> None:
-        """Raise ``Refused`` if the node must not become the primary yet. The agent asks again.
-
-        ``level`` is the cluster level. Older agents do not repeat their reports.
-        """
+    def check(self, request: api_pb2.ChangeCopySetRequest, view: ClusterView | None) -> None:
+        """Raise ``Refused`` if the node must not become the primary yet. The agent asks again."""
         if view is None or (group := view.groups.get(request.group)) is None:
             return
         # A final refusal would count as a failure of the node, although the leader has yet to decide.
@@ -59,8 +55,7 @@ class PeerReports:
             return
         record, leaderships = group.record.directories, self._leaderships.get(group.name, {})
         is_awaited = (
-            level >= cluster_level.MIGRATION_LEVEL
-            and record.epoch < request.epoch
+            record.epoch < request.epoch
             and not record.is_forced_by_user(request.node)
             and any(
                 node != request.node and group.find_candidate(node) and leaderships.get(node) != view.leader_since

@@ -20,7 +20,6 @@ from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTER
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
 from hasys.config.state.divergences import DivergenceIndex
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
-from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, TimedOut, Unavailable
@@ -72,10 +71,6 @@ class MaintenanceService:
         """Add a member or change its addresses. Raise ``Invalid`` or ``Refused`` if that is not possible."""
         call.caller.require_admin(msg("permission.change_members", "change the membership"))
         member = self._validated_member(request)
-        if member.site and self._machine.cluster_level < cluster_level.SITES:
-            raise Refused(
-                cluster_level.upgrade_required_message(msg("feature.remote_site", "a remote site"), cluster_level.SITES)
-            )
         forget_proofs = partial(self._forget_proofs, member.name, call)
         if self._directory.get(member.name) is None:
             await retry_write_on_errors(forget_proofs, Conflict)
@@ -375,12 +370,6 @@ class MaintenanceService:
     async def yield_site(self, request: api_pb2.YieldSiteRequest, call: CallContext) -> api_pb2.YieldSiteResponse:
         """Make this site yield to another one. Raise ``Refused`` if no other site is serving."""
         call.caller.require_admin(msg("permission.yield_site", "yield to another site"))
-        if self._machine.cluster_level < cluster_level.SITE_TAKEOVER:
-            raise Refused(
-                cluster_level.upgrade_required_message(
-                    msg("feature.site_yield", "yielding to another site"), cluster_level.SITE_TAKEOVER
-                )
-            )
         index = DivergenceIndex(self._config.data_dir)
         with suppress(OSError):  # The user is then asked once more. After the yield, this process may stop at once.
             await asyncio.to_thread(index.note_yield, now().seconds)
@@ -407,12 +396,6 @@ class MaintenanceService:
     async def move_site(self, request: api_pb2.MoveSiteRequest, call: CallContext) -> api_pb2.MoveSiteResponse:
         """Switch over to the site of the given member. Raise ``Refused`` if the member cannot lead there."""
         call.caller.require_admin(msg("permission.move_site", "switch over to another site"))
-        if self._machine.cluster_level < cluster_level.SITE_SWITCHOVER:
-            raise Refused(
-                cluster_level.upgrade_required_message(
-                    msg("feature.site_switchover", "a site switchover"), cluster_level.SITE_SWITCHOVER
-                )
-            )
         if self._machine.next_generation_starter == request.to and not request.check:
             return api_pb2.MoveSiteResponse()  # a retry after a lost response
         member, view = self._directory.get(request.to), self._view()

@@ -11,7 +11,7 @@ from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.replica_record_updates import database_not_found
 from hasys.conversion.records import group_record, write_record
-from hasys.model import cluster_level, major_version_change
+from hasys.model import major_version_change
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused
@@ -32,9 +32,6 @@ def plan_version_change(
     request: api_pb2.ChangeCopiesRequest, machine: ClusterStateMachine
 ) -> tuple[list[store_pb2.Mutation], pb.Copies]:
     """Return the mutations and the resulting record. Raise ``Refused`` if the change is not allowed."""
-    if machine.cluster_level < cluster_level.POSTGRESQL_OPERATIONS:
-        feature = msg("feature.major_upgrade", "a major upgrade of PostgreSQL")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS))
     group = machine.get(Ref("Group", "", request.group))
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     if group is None or database is None:

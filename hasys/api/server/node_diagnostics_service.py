@@ -299,7 +299,7 @@ class NodesService:
         self, request: api.RenewCertificateRequest, call: CallContext
     ) -> api.RenewCertificateResponse:
         """Return the certificate that the caller should use from now on."""
-        return await self._renewals.renew(call, self._machine.cluster_level)
+        return await self._renewals.renew(call)
 
     async def describe(self, request: api.DescribeNodeRequest, call: CallContext) -> api.DescribeNodeResponse:
         """Return this machine's certificate dates and the progress of its last rolling run."""

@@ -11,7 +11,6 @@ from hasys.api.schema.protobuf_time_conversion import format_time, now
 from hasys.api.schema.restart_plan import explain_farm_restart, plan_restart
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.command_tracker import CommandTracker
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound, Refused
 from hasys.model.placement_records import Phase
@@ -53,8 +52,6 @@ class OperationsService:
         spec.CopyFrom(request.spec)
         spec.actor = call.caller.actor
         spec.ClearField("author")
-        if self._machine.cluster_level < cluster_level.APPLICATIONS:
-            spec.ClearField("job_wait")  # No group has scheduled jobs yet.
         if spec.HasField("at") and (author := call.caller.to_author()) is not None:
             spec.author.CopyFrom(author)
         name = generate_operation_name(spec.type, request.request_id)
@@ -155,27 +152,8 @@ class OperationsService:
 
 
 def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMachine) -> None:
-    """Raise ``Invalid`` if the operation is invalid or is not yet supported by every member."""
-    faults = check_operation(ref, spec, machine)
-    if not faults:
-        kind = pb.OperationSpec.Type.Name(spec.type)
-        required_level = cluster_level.required_level_for_operation(kind)
-        if spec.HasField("at") or spec.HasField("until") or spec.HasField("lasts"):
-            schedule_level = (
-                cluster_level.SITE_SWITCHOVER
-                if spec.type == pb.OperationSpec.Stop
-                else cluster_level.SCHEDULED_OPERATIONS
-            )
-            kind, required_level = (
-                msg("feature.scheduled_operation", "a scheduled {type}", type=kind),
-                max(required_level, schedule_level),
-            )
-        faults = (
-            [Fault(ref, "spec.type", cluster_level.upgrade_required_message(kind, required_level))]
-            if required_level > machine.cluster_level
-            else []
-        )
-    if faults:
+    """Raise ``Invalid`` if the operation is invalid."""
+    if faults := check_operation(ref, spec, machine):
         raise Invalid(faults)
 
 
@@ -188,10 +166,6 @@ def resolve_restart(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMachi
         if spec.step:
             raise Invalid([Fault(ref, "spec.step", explain_farm_restart(group.metadata.owner or spec.group))])
         return
-    if machine.cluster_level < cluster_level.ONLINE_SETTINGS:
-        feature = msg("feature.restart_in_place", "the restart of a group that is not a farm")
-        message = cluster_level.upgrade_required_message(feature, cluster_level.ONLINE_SETTINGS)
-        raise Invalid([Fault(ref, "spec.type", message)])
     assignment, is_serving = group.status.assignment, group.status.phase in (Phase.RUNNING, Phase.DEGRADED)
     resources = list(filter(None, map(unwrap_resource, machine.members_of(spec.group).values())))
     try:

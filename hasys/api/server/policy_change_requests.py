@@ -20,7 +20,6 @@ from hasys.config import ARBITER, SAFE, Member, NodeConfig
 from hasys.config.node_yaml_parser import check_mode
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.detection import needs_agreed_ttl
 from hasys.model.errors import CodedRefusal, ConfigRefused, Refused
@@ -55,7 +54,6 @@ class PolicyChangePlanner:
                     "a two-node cluster accepts only a witness or a third voter at its site; add one of these first",
                 )
             )
-        self._check_level()
         return record.aim_at(MAJORITY_MODE, member.name)
 
     def remove(self, name: str, requested: Mode | None) -> PolicyRecord | None:
@@ -75,8 +73,7 @@ class PolicyChangePlanner:
                 )
             )
         is_voter = any(member.name == name and member.is_voter for member in self._members)
-        is_supported = self._machine.cluster_level >= cluster_level.POLICY_CHANGES
-        if requested is None and not (is_voter and is_supported and self._is_pair_without(name)):
+        if requested is None and not (is_voter and self._is_pair_without(name)):
             return None
         self._check_is_pair_without(name if is_voter else "")
         target = self._validated(requested or Mode(SAFE), name)
@@ -146,7 +143,6 @@ class PolicyChangePlanner:
         return record.aim_at(record.origin)
 
     def _validated(self, mode: Mode, third: str, *, accepts_loss: bool = False) -> Mode:
-        self._check_level()
         if mode in (self.record.origin, self.record.target) and mode.policy:
             self._check_objects(mode.policy)  # Its settings may be those of each node's node.yaml.
             return mode
@@ -168,11 +164,7 @@ class PolicyChangePlanner:
     def _choose_ttl(self, policy: str) -> float:
         """Return the :attr:`Mode.ttl` with which a new policy keeps the TTL that is in effect."""
         cluster, present = self._machine.cluster(), self.record.lasting_mode
-        if (
-            not needs_agreed_ttl(policy)
-            or cluster is None
-            or self._machine.cluster_level < cluster_level.ONLINE_SETTINGS
-        ):
+        if not needs_agreed_ttl(policy) or cluster is None:
             return 0.0
         if needs_agreed_ttl(present.policy):
             return present.ttl
@@ -183,13 +175,8 @@ class PolicyChangePlanner:
 
     def _check_objects(self, policy: str) -> None:
         objects = self._list_objects()
-        for fault in check_two_node_replication(objects, self._machine, policy, self._machine.cluster_level):
+        for fault in check_two_node_replication(objects, self._machine, policy):
             raise CodedRefusal(concat(str(fault.ref), ": ", fault.message), Code.DATA_NEEDS_THIRD_VOTER)
-
-    def _check_level(self) -> None:
-        if self._machine.cluster_level < cluster_level.POLICY_CHANGES:
-            feature = msg("feature.policy_change", "changing the members or the policy of a two-node cluster")
-            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POLICY_CHANGES))
 
     def _check_no_change_in_progress(self) -> None:
         voters = [member.name for member in self._members if member.name not in self._learners]

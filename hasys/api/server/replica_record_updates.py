@@ -7,12 +7,11 @@ cannot change the record. The one exception is the node that is still stopping a
 
 from dataclasses import replace
 
-from hasys.api.schema.kinds import KINDS, Ref
+from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.assignment_check import explain_not_assigned
 from hasys.conversion.records import group_record, replica_record_of, write_record
 from hasys.lease.policy_change import PolicyRecord
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import (
     Begin,
@@ -28,7 +27,7 @@ from hasys.model.database_replica_record import (
     check_generation,
 )
 from hasys.model.errors import NotFound, Refused
-from hasys.store.cluster_policy import owned_kinds
+from hasys.store.cluster_policy import OWNED_KINDS
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -44,7 +43,7 @@ def plan_record_change(
     stored = machine.get(Ref("Group", "", request.group))
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
-    if stored is None or (database is None and (volume is None or machine.cluster_level < KINDS["PostgreSQL"].level)):
+    if stored is None or (database is None and volume is None):
         raise database_not_found(request)
     record = group_record(stored.group.status)
     first = database.postgresql.spec.first_copy if database is not None else ""
@@ -90,12 +89,10 @@ def plan_record_replacement(
     Raise ``Refused`` if the stored record has changed since it was read.
     """
     has_own_copy = policy.mode.may_have_tokens and not policy.excludes(request.node)
-    if not has_own_copy or machine.cluster_level < cluster_level.POSTGRESQL_OPERATIONS:
+    if not has_own_copy:
         raise Refused(msg("api.unknown_change", "the request contains no change that this version supports"))
     stored = machine.get(Ref("Group", "", request.group))
-    if stored is None or all(
-        machine.get(Ref(kind, request.group, request.name)) is None for kind in owned_kinds(machine)
-    ):
+    if stored is None or all(machine.get(Ref(kind, request.group, request.name)) is None for kind in OWNED_KINDS):
         raise database_not_found(request)
     record = group_record(stored.group.status)
     generation = record.copies.get(request.name, ReplicaRecord()).generation

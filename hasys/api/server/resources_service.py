@@ -54,7 +54,6 @@ from hasys.store.policy_record_conversion import policy_record_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2
-from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 MAX_APPLY_OBJECTS = 5_000
@@ -224,9 +223,7 @@ class ResourcesService:
             fill_defaults(obj)
             if (resource := unwrap_resource(obj)) is not None:
                 before = self._machine.get(ref_of(obj))
-                resource_kind(resource).complete_spec(
-                    resource, None if before is None else unwrap_resource(before), self._machine.cluster_level
-                )
+                resource_kind(resource).complete_spec(resource, None if before is None else unwrap_resource(before))
             if obj.HasField("cluster"):
                 complete_timing(obj.cluster, self._machine.cluster(), self._policy.lasting_mode.policy)
                 last_node.keep_stored_setting(obj.cluster, self._machine.cluster())
@@ -281,10 +278,7 @@ class ResourcesService:
 
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
-        level = self._machine.cluster_level
         faults = self._check_creates_only(request.objects) if request.create_only else []
-        # Nobody should be advised to stop a farm for a setting that would then be refused.
-        faults = faults or _check_level([obj for obj in request.objects if obj.group.spec.farm.sticky_ports], level)
         faults = faults or check_objects(request.objects, self._machine, removed=frozenset(pruned))
         faults = faults or [fault for ref in pruned for fault in check_no_restore(ref, self._machine)]
         faults = faults or list(last_node.check_objects(request.objects, self._machine, self._policy))
@@ -294,13 +288,11 @@ class ResourcesService:
             for problem in group_backups.check_completed(obj.group)
         ]
         for policy in cluster_policy.applicable_policies(self._policy):
-            faults = faults or list(
-                check_two_node_replication(request.objects, self._machine, policy, self._machine.cluster_level)
-            )
+            faults = faults or list(check_two_node_replication(request.objects, self._machine, policy))
         faults = faults or list(check_ttl_for_etcd(request.objects if self._in_etcd else ()))
         faults = faults or list(check_watchdogs(request.objects, self._machine.cluster(), self._machine.list("Node")))
         faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
-        faults = faults or _check_level(request.objects, level)
+        faults = faults or _check_level(request.objects, self._machine.cluster_level)
         waiting = {} if faults or request.dry_run else find_blocking_resources(request.objects, self._machine, pruned)
         if waiting and not request.in_steps:
             faults = [
@@ -486,7 +478,7 @@ class ResourcesService:
 
         async def write(part: int) -> api_pb2.ChangeCopySetResponse:
             if request.HasField("begin") and (self._policy.mode.policy or needs_permission(request, self._machine)):
-                self._peer_reports.check(request, self._get_view(), self._machine.cluster_level)
+                self._peer_reports.check(request, self._get_view())
             mutation, response = plan_in_sync_set_change(request, self._machine, self._policy)
             if mutation is not None:
                 await self._writer.write(call, [mutation], part=part)
@@ -610,43 +602,6 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
     kind, resource = ref_of(obj).kind, unwrap_resource(obj)
     if resource is not None and (feature := resource_kind(resource).feature_level(resource)):
         return feature
-    match kind:  # The first match decides, so the cases of one kind are in descending order of level.
-        case "Cluster" if obj.cluster.spec.HasField("last_node"):
-            return msg("feature.last_node", "the setting lastNode"), cluster_level.LAST_NODE
-        case "Cluster" if obj.cluster.spec.profile == "fastest":
-            return msg("feature.profile_fastest", "the profile fastest"), cluster_level.FAILOVER_OPTIONS
-        case "Monitor" if obj.monitor.spec.nodes:
-            return msg("feature.monitor_nodes", "a monitor for particular nodes"), cluster_level.ONLINE_SETTINGS
-        case "Monitor" if obj.monitor.spec.HasField("proof"):
-            return msg("feature.proof", "a proof"), cluster_level.APPLICATIONS
-        case "Monitor" if obj.monitor.spec.tracking:
-            return msg("feature.monitor_tracking", "a monitor with tracking"), cluster_level.ROLE_COMMANDS
-        case "Monitor" if obj.monitor.spec.at_virtual_ip:
-            return msg("feature.monitor_at_virtual_ip", "a monitor with atVirtualIP"), cluster_level.ROUTINE_OPERATIONS
-        case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:
-            return msg("feature.monitor", "this monitor"), cluster_level.PREFERENCES
-        case "Manager" if obj.manager.spec.ceiling == pb.Access.Administrator:
-            return msg("feature.admin_ceiling", "the ceiling admin"), cluster_level.ADMIN_CEILING
-        case "Fencing" if obj.fencing.spec.levels:
-            return msg("feature.fencing_levels", "fencing in levels"), cluster_level.MIGRATION_LEVEL
-        case "Group" if obj.group.spec.farm.sticky_ports:
-            return msg("feature.sticky_ports", "the setting stickyPorts"), cluster_level.ONLINE_SETTINGS
-        case "Group" if obj.group.spec.HasField("backup"):
-            return msg("feature.group_backup", "the backup of a group"), cluster_level.BACKUPS
-        case "Group" if obj.group.spec.local_paths or obj.group.spec.local_units:
-            return msg("feature.local_paths", "a group with localPaths or localUnits"), cluster_level.APPLICATIONS
-        case "Group" if obj.group.spec.HasField("placement"):
-            return msg("feature.group_placement", "a placement rule"), cluster_level.MIGRATION_LEVEL
-        case "Group" if obj.group.spec.drill.from_backup:
-            return msg("feature.backup_drill", "a drill from a backup"), cluster_level.POSTGRESQL_OPERATIONS
-        case "Group" if obj.group.spec.HasField("drill"):
-            return msg("feature.drill_schedule", "a drill schedule"), cluster_level.DRILLS
-        case "Group" if any(node.HasField("takeover") for node in obj.group.spec.nodes):
-            return msg("feature.node_takeover", "the takeover setting of a group's node"), cluster_level.SITES
-        case "Group" if obj.group.spec.mode == pb.GroupSpec.Farm:
-            return msg("feature.farm", "mode Farm"), cluster_level.FARMS
-        case "Group" if obj.group.spec.needs:
-            return msg("feature.group_needs", "a dependency between groups"), cluster_level.FARMS
     return msg("feature.kind", "kind {kind}", kind=kind), KINDS[kind].level
 
 

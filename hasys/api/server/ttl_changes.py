@@ -9,7 +9,6 @@ from hasys.api.schema.errors import Fault, Invalid
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_time_conversion import timing_of
 from hasys.lease.policy_change import PolicyRecord
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.detection import needs_agreed_ttl
 from hasys.model.timing import Timing
@@ -46,7 +45,7 @@ def add_ttl_change(
     is_repeated = not cluster.metadata.resource_version and timing_of(cluster.spec) == timing_of(stored.spec)
     if is_repeated and not cluster.spec.HasField("detection"):
         return mutations  # Under an earlier version, this manifest changed only the leases. It must stay a no-op.
-    if obstacle := _find_obstacle(record, machine.cluster_level):
+    if obstacle := _find_obstacle(record):
         if cluster.spec.HasField("detection"):
             raise Invalid([Fault(Ref("Cluster", "", cluster.metadata.name), "spec.detection", obstacle)])
         return mutations  # An upgrade may need longer leases, and they are safe with any time of a takeover.
@@ -58,10 +57,7 @@ def add_ttl_change(
     return [first, *others]
 
 
-def _find_obstacle(record: PolicyRecord, level: int) -> str:
-    if level < cluster_level.ONLINE_SETTINGS:
-        feature = msg("feature.two_node_detection", "changing the detection time of two nodes")
-        return cluster_level.upgrade_required_message(feature, cluster_level.ONLINE_SETTINGS)
+def _find_obstacle(record: PolicyRecord) -> str:
     if record.member:
         return msg(
             "detection.member_changing",

@@ -310,7 +310,7 @@ class PrimaryRole:
         self._links[node] = link
         if node in self._spools:
             link.rate_limiter = result.create_rate_limiter()
-        if self.has_outdated_exclusions and self.settings.announces_exclusions:
+        if self.has_outdated_exclusions:
             link.send(pack(ExclusionsInUse(exclusions_of(self.settings.directories))))
         self._primary.on_connected(node, link)
 

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.drill_options import DrillOptions
 from hasys.model.errors import HasysError, Refused, TimedOut
@@ -22,7 +21,6 @@ TIMEOUT_MARGIN_SECONDS = 60.0
 """Time beyond the drill's own limit that is allowed for cleaning up."""
 NO_MAJORITY_SECONDS = 30.0
 """The time for which a drill's report is awaited without a majority. An election takes much less."""
-_OPTIONS_FEATURE = msg("feature.drill_options", "a drill with --time, --backup, --for or --cancel")
 
 
 async def run_drill(
@@ -32,9 +30,6 @@ async def run_drill(
 
     Raise ``Refused`` if the drill did not start or did not finish.
     """
-    if from_backup:
-        feature = msg("feature.backup_drill", "a drill from a backup")
-        await _require_level(cluster, feature, cluster_level.POSTGRESQL_OPERATIONS)
     call = group_steps.drill([*dict.fromkeys(groups)], from_backup)
     return await _request_report(cluster, call, node, limit, reason, lambda status: status.drill)
 
@@ -43,14 +38,12 @@ async def inspect_in_drill(
     cluster: Client, groups: Sequence[str], node: str, options: DrillOptions, reason: str
 ) -> pb.DrillReport:
     """Like :func:`run_drill`, but with options. The result is neither a proof nor the groups' last drill."""
-    await _require_level(cluster, _OPTIONS_FEATURE, cluster_level.BACKUPS)
     call = group_steps.inspect_in_drill([*dict.fromkeys(groups)], options)
     return await _request_report(cluster, call, node, options.limit_seconds, reason, lambda status: status.sandbox)
 
 
 async def cancel_drill(cluster: Client, groups: Sequence[str], node: str, reason: str) -> str:
     """End a drill of the groups, if one is running or has kept its sandbox. Return the node."""
-    await _require_level(cluster, _OPTIONS_FEATURE, cluster_level.BACKUPS)
     group = (await cluster.get("Group", groups[0])).group
     node = node or sandbox_node(group) or _default_drill_node(group)
     await call_step(cluster, node, group_steps.cancel_drill(groups), reason)
@@ -60,12 +53,6 @@ async def cancel_drill(cluster: Client, groups: Sequence[str], node: str, reason
 def sandbox_node(group: pb.Group) -> str:
     """Return the node that keeps a sandbox of the group, or ""."""
     return group.status.sandbox.node if group.status.sandbox.kept_until.seconds > now().seconds else ""
-
-
-async def _require_level(cluster: Client, feature: str, level: int) -> None:
-    """An agent of an earlier version would run the command of the step as a program."""
-    if max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects) < level:
-        raise Refused(cluster_level.upgrade_required_message(feature, level))
 
 
 async def _request_report(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.kinds import KINDS, Ref, ref_of
+from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.api.schema.user_roles import Role, manager_administrators_group
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
@@ -29,9 +29,8 @@ from hasys.cli.output_translation import echo
 from hasys.cli.renamed_options import renamed_option
 from hasys.config import DNS_LABEL
 from hasys.config.member_conversion import member_from_proto
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
-from hasys.model.errors import ConfigRefused, NotFound, Refused
+from hasys.model.errors import ConfigRefused, NotFound
 from hasys.node.certificates.pki import CertificateAuthority, fingerprint
 from hasys.node.creation.cluster_directory import write_client_dir
 from hasys.node.creation.init_validation import api_endpoints
@@ -108,7 +107,6 @@ def invite(
         enroll_in_directory(authority, name, rights, lambda cluster: out)
         return
     cluster = run_with_client(_fetch_cluster_info)
-    cluster.check_supports(rights)
     manager_name = name or cluster.unused_manager_name()
     issued = authority.issue_manager_certificate(manager_name)
     directory = cluster_dir / (manager_name + MANAGER_SUFFIX)
@@ -116,17 +114,7 @@ def invite(
     directory.mkdir(mode=0o700)
     write_client_dir(directory / "client", authority, issued, cluster.name, cluster.servers)
     ((_, token),) = invite_members(cluster_dir, [directory.name], door_port)
-    if cluster.level < KINDS["Manager"].level:
-        echo(
-            msg(
-                "cli_manager.read_only_during_upgrade",
-                "warning: the cluster is being upgraded, so the web manager has read-only access; run this "
-                "command again after the upgrade",
-            ),
-            err=True,
-        )
-    else:
-        _register(manager_name, rights, fingerprint(issued.certificate))
+    _register(manager_name, rights, fingerprint(issued.certificate))
     echo(
         msg(
             "cli_manager.paste_token",
@@ -147,7 +135,6 @@ def enroll_in_directory(
 ) -> None:
     """Enroll a manager, and write its settings into the new directory that is chosen for the cluster's name."""
     cluster = run_with_client(_fetch_cluster_info)
-    cluster.check_supports(rights)
     name, directory = name or cluster.unused_manager_name(), choose_directory(cluster.name)
     if directory.exists():
         raise ConfigRefused(
@@ -179,18 +166,11 @@ class _ClusterInfo:
     """The facts about a cluster that are needed to invite a manager."""
 
     name: str
-    level: int
     managers: frozenset[str]
     servers: Sequence[str]
 
     def unused_manager_name(self) -> str:
         return next(candidate for candidate in _DEFAULT_NAMES if candidate not in self.managers)
-
-    def check_supports(self, rights: ManagerRights) -> None:
-        """Raise ``Refused`` if some member is too old for these rights."""
-        if rights.ceiling is Role.ADMINISTRATOR and self.level < cluster_level.ADMIN_CEILING:
-            feature = msg("feature.admin_ceiling", "the ceiling admin")
-            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.ADMIN_CEILING))
 
 
 def _register(name: str, rights: ManagerRights, certificate: str) -> None:
@@ -203,13 +183,10 @@ def _register(name: str, rights: ManagerRights, certificate: str) -> None:
 
 async def _fetch_cluster_info(cluster: ClusterClient) -> _ClusterInfo:
     (cluster_object,) = (await cluster.list("Cluster")).objects
-    managers: frozenset[str] = frozenset()
-    # Members that are not yet upgraded lack this kind.
-    if cluster_object.cluster.status.level >= KINDS["Manager"].level:
-        managers = frozenset(obj.manager.metadata.name for obj in (await cluster.list("Manager")).objects)
+    managers = frozenset(obj.manager.metadata.name for obj in (await cluster.list("Manager")).objects)
     nodes = [obj.node for obj in (await cluster.list("Node")).objects]
     endpoints = api_endpoints(member_from_proto(node.metadata.name, node.spec) for node in nodes)
-    return _ClusterInfo(cluster_object.cluster.metadata.name, cluster_object.cluster.status.level, managers, endpoints)
+    return _ClusterInfo(cluster_object.cluster.metadata.name, managers, endpoints)
 
 
 @click.command("ceiling", short_help="Change the ceiling of an enrolled web manager.")

@@ -131,11 +131,7 @@ def _affected_groups(cluster: WatchedCluster, stored: StoredEvent, requester: Re
 
 
 def _can_operate(cluster: WatchedCluster, requester: Requester, group: str) -> bool:
-    """Return whether the requester may operate the group, or any group if ``group`` is empty.
-
-    In a cluster without per-user permissions every viewer qualifies, because an acknowledgement changes nothing in the
-    cluster.
-    """
+    """Return whether the requester may operate the group, or any group if ``group`` is empty."""
     rights = cluster.rights(requester.current_user)
     role = rights.role_in_group(group) if group else rights.highest_role
-    return role >= (Role.OPERATOR if cluster.state.supports_users else Role.VIEWER)
+    return role >= Role.OPERATOR

@@ -9,7 +9,6 @@ from hasys.api.client import Client
 from hasys.api.join.certificate_channel import REISSUE, RETIRE, SIGN, TRUST, ChannelUnavailable
 from hasys.config import Member
 from hasys.config.member_conversion import member_from_proto
-from hasys.model import cluster_level
 from hasys.model.certificate_names import CA_REPLACEMENT
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -80,9 +79,6 @@ class CaReplacement:
                     path=directory.path,
                 )
             )
-        clusters = (await self._client.list("Cluster")).objects
-        if not any(obj.cluster.status.level >= cluster_level.CA_REPLACEMENT for obj in clusters):
-            raise Refused(msg("ca_replacement.old_members", "upgrade all members before you replace the CA"))
         if (lost := await self._lost_members()) and not self._force:
             raise Refused(
                 msg(

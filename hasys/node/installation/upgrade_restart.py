@@ -23,7 +23,6 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard import agent_restart
 from hasys.guard.guard_restart_watchdog import BACK, READY
-from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
 from hasys.node import paths as node_paths
@@ -454,7 +453,7 @@ def check_level_supported(level: int, config: NodeConfig) -> None:
         (cluster_object,) = _query_cluster(config, lambda client: client.list("Cluster", stale=True)).objects
     except HasysError:
         return
-    needed = cluster_object.cluster.status.level or BASE_LEVEL
+    needed = cluster_object.cluster.status.level
     if needed > level:
         raise Refused(
             msg(

@@ -17,7 +17,7 @@ from hasys.api.client.impersonation import REQUESTER_VARIABLE
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import Member, NodeConfig
 from hasys.guard.client import GuardUnavailable, connect
-from hasys.model import cluster_level, key_generation
+from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.model.placement_records import RECOVERY_JUMP, NodeState
@@ -146,9 +146,6 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
                 node=config.name,
             )
         )
-    if machine.cluster_level < cluster_level.SURVIVOR:
-        feature = msg("feature.survivor", "continuing with one member")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.SURVIVOR))
     me = members.current.get(config.name)
     if me is None or not me.is_voter or me.site != machine.primary_site or machine.next_generation_starter:
         raise _not_a_voting_server(config)

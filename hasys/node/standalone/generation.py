@@ -8,7 +8,6 @@ from collections.abc import Collection
 from contextlib import closing
 
 from hasys.config import NodeConfig
-from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from hasys.store.backup_restore import list_groups
 from hasys.store.log.file_operations import LogDirectory
@@ -44,7 +43,7 @@ def _schedule(config: NodeConfig, directory: LogDirectory, groups: frozenset[str
         generations.schedule_takeover(directory, config, unusable_groups=names - groups)
         return True
     has_state = journal.voting or config.name in membership.left_behind
-    if machine.cluster_level < cluster_level.SURVIVOR or not (me.is_voter and has_state):
+    if not (me.is_voter and has_state):
         return False
     absent = frozenset(member.name for member in membership.members if member.is_voter) - {config.name}
     survivor = Survivor(config, machine, membership, absent, {}, frozenset(), frozenset(), standalone=groups)

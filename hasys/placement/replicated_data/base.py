@@ -24,8 +24,6 @@ class NewGeneration:
     """Whether the records are known to be true, as in a planned move."""
     behind: int = 0
     """The number of generations by which the counters must advance to pass those of other members."""
-    level: int = 0
-    """The cluster level."""
 
     @property
     def steps(self) -> int:

@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 
-from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView, DatabaseReplica, Group
 from hasys.model.coded_messages import concat
 from hasys.model.data_holders import DataHolders, of_replica_record
@@ -124,7 +123,7 @@ class Database(_RecordedReplicas, ReplicatedData):
 
     def in_new_generation(self, record: GroupRecord, generation: NewGeneration, source: str) -> GroupRecord:
         system = self._stored.system
-        if generation.is_restore and generation.level >= cluster_level.ROUTINE_OPERATIONS and not self.is_deleted:
+        if generation.is_restore and not self.is_deleted:
             system = system or UNKNOWN_SYSTEM  # It may have run since the backup, so not just any replica may start.
         return self._advance(record, generation, source, system)
 

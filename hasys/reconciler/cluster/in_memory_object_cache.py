@@ -10,7 +10,6 @@ from hasys.api.schema import kinds
 from hasys.api.schema.adoption_records import adoption_phase, is_passive_on, must_filter_addresses
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref, Resource
-from hasys.api.schema.max_supported_cluster_level import highest_common_level
 from hasys.lease.policy_change import PolicyRecord
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.value_class import value_class
@@ -135,7 +134,7 @@ class ObjectCache:
         if obj.WhichOneof("kind") == "fencing":
             self.fencings[ref.name] = obj.fencing
         if obj.WhichOneof("kind") == "cluster":
-            self.level = highest_common_level([obj.cluster.status.level])
+            self.level = max(obj.cluster.status.level, BASE_LEVEL)
             self.cluster_spec = obj.cluster.spec
             self.cluster_generation = obj.cluster.status.history
             self.policy = policy_record_of(obj.cluster)

@@ -7,7 +7,6 @@ import anyio
 
 from hasys.api.schema.kinds import Ref, Resource, resource_kind
 from hasys.linux.virtual_platform import find_hypervisor
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import Phase, boot_hash
 from hasys.placement import start_order
@@ -216,7 +215,6 @@ class GroupReporter:
             self._context.reporter.force_resend(ref_of(resource))
         self._reported_uids[name] = uid
         degraded = condition.degraded and condition.state is State.RUNNING
-        progress = condition.progress if self._context.cache.level >= cluster_level.LARGE_DATA else 0
         status = pb.ResourceStatus(
             node=self._context.node,
             epoch=epoch,
@@ -233,9 +231,9 @@ class GroupReporter:
             jobs_endless=condition.jobs_endless or None,
             refused=condition.refused or None,
             unreserved_in_guest=_is_unreserved_in_guest(resource, condition) or None,
-            progress=progress or None,
-            degraded=degraded and self._context.cache.level >= cluster_level.DEGRADED_RESOURCES,
-            boot=boot_hash(self._context.guard.boot_id) if self._context.cache.level >= cluster_level.FARMS else 0,
+            progress=condition.progress or None,
+            degraded=degraded,
+            boot=boot_hash(self._context.guard.boot_id),
         )
         set_reported_prose(status, message=condition.message, move_blocker=condition.move_blocker)
         self._context.reporter.queue_status_if_changed(ref_of(resource), status, resource.status)

@@ -38,7 +38,6 @@ from hasys.api.schema.node_steps.replies import (
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
-from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
 from hasys.model.coded_messages import concat, msg
 from hasys.model.drill_options import DrillInconclusive
 from hasys.model.errors import HasysError, Refused, code_of
@@ -88,7 +87,6 @@ class CommandExecutor:
         config_file: Path | None = None,
         *,
         get_fencings: Callable[[], Iterable[pb.Fencing]],
-        get_level: Callable[[], int],
         get_drill_progress: Callable[[], int] = lambda: 0,
         restart_group: Callable[[str, str], Awaitable[str]] | None = None,
     ) -> None:
@@ -107,7 +105,6 @@ class CommandExecutor:
         self._drill = drill
         self._restart_group = restart_group
         self._get_drill_progress = get_drill_progress
-        self._get_level = get_level
         self._get_fencings = get_fencings
         self._environment = {CONFIG_VARIABLE: str(config_file)} if config_file else {}
         self._started: set[str] = set()
@@ -189,7 +186,7 @@ class CommandExecutor:
         if spec.type == pb.OperationSpec.Run:
             log.warning("%s runs %s as %s", spec.actor, list(spec.command), spec.user or "root")
             timeout = spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
-            as_answer = spec.wants_reply and self._get_level() >= NODE_REPLIES
+            as_answer = spec.wants_reply
             if not spec.user and (call := parse_command(spec.command)) and call.step.in_agent:
                 async with self._relaying_progress(name, call, timeout):
                     return await self._run_step(call, call.step.in_agent, timeout, as_answer)
@@ -215,7 +212,7 @@ class CommandExecutor:
 
     def _relaying_progress(self, name: str, call: StepCall[Any], timeout: float) -> StepDeadline | nullcontext[None]:
         """Keep the leader and the command waiting for a drill that extends its own timeout."""
-        if call.step not in (group_steps.drill, group_steps.inspect_in_drill) or self._get_level() < LARGE_DATA:
+        if call.step not in (group_steps.drill, group_steps.inspect_in_drill):
             return nullcontext()
         probe = probe_counter(self._get_drill_progress)
         return StepDeadline(timeout, probe, None, partial(self._report_progress, name))
@@ -278,7 +275,7 @@ class CommandExecutor:
             environment[REPLY_FILE_VARIABLE] = str(reply_file)
         cgroup, notes = Cgroup(self._cgroup.path / f"run.{name}"), file.with_suffix(".progress")
         deadline = Deadline(timeout)
-        if is_long_step(spec) and self._get_level() >= LARGE_DATA:  # An older leader takes any report for the result.
+        if is_long_step(spec):
             environment[PROGRESS_FILE_VARIABLE] = str(notes)
             deadline = StepDeadline(timeout, DiskProbe(cgroup), notes, partial(self._report_progress, name))
         try:

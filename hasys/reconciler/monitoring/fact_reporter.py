@@ -18,7 +18,6 @@ from hasys.comparison.collector import Collector, GroupRequest, GroupResult
 from hasys.comparison.coverage import GroupState
 from hasys.comparison.local_servers import MANAGED_DATABASE
 from hasys.comparison.requirements import Invocation, Requirements
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.difference_rules import VERSION_KEY
 from hasys.model.errors import HasysError
@@ -104,7 +103,7 @@ class FactReporter:
             if wait.cancelled_caught:
                 self._cpu_credit = min(CPU_BURST_SECONDS, self._cpu_credit + CHECK_SECONDS * CPU_SHARE)
             demand, self._demand, pause = self._demand, _Demand(), 0.0
-            if self._cache.synced and not self._cache.stale and self._cache.level >= cluster_level.ROUTINE_OPERATIONS:
+            if self._cache.synced and not self._cache.stale:
                 try:
                     demand.is_complete = await self.report(is_demanded=demand.is_made.is_set(), rereads=demand.rereads)
                 except WorkerFailed as e:
@@ -238,7 +237,7 @@ class FactReporter:
 
     def _state_of(self, name: str, unit_groups: Mapping[str, str]) -> GroupState | None:
         group = self._cache.groups.get(name)
-        if group is None or group.spec.mode == pb.GroupSpec.Farm or self._cache.level < cluster_level.APPLICATIONS:
+        if group is None or group.spec.mode == pb.GroupSpec.Farm:
             return None
         assignment, anchor = group.status.assignment, find_anchor(self._cache.groups, name)
         return GroupState(

@@ -21,12 +21,12 @@ DIRECTORY_REPLICAS: ServiceKey[DirectoryReplicaManager] = ServiceKey()
 def can_own_record(cache: ObjectCache, resource: Resource) -> bool:
     """Return whether the primary of a resource can own its replica record under a two-node policy.
 
-    An older agent would answer no request for it. A lost observer would not either, although the voters replace it.
+    A lost observer would answer no request for it, although the voters replace it.
     """
-    group, level = cache.groups.get(resource.metadata.group, pb.Group()), resource_kind(resource).record_owner_level
+    group = cache.groups.get(resource.metadata.group, pb.Group())
     nodes = [cache.nodes.get(node.name, pb.Node()) for node in group.spec.nodes]
     is_on_pair = len(nodes) == 2 and all(node.spec.role != pb.NodeSpec.Observer for node in nodes)
-    return is_on_pair and level is not None and cache.level >= level
+    return is_on_pair and resource_kind(resource).has_owned_record
 
 
 class ReplicaChangedDuringFreeze(Refused):

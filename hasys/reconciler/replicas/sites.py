@@ -1,6 +1,5 @@
 """Decide from the sites of the nodes which replicas are asynchronous."""
 
-from hasys.model import cluster_level
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb
 
@@ -12,7 +11,7 @@ def find_async_nodes(local_node: str, cache: ObjectCache, name: str) -> frozense
     for them.
     """
     group = cache.groups.get(name)
-    if group is None or cache.level < cluster_level.ASYNC_REPLICATION or local_node not in cache.nodes:
+    if group is None or local_node not in cache.nodes:
         return frozenset()
     site, auto = cache.nodes[local_node].spec.site, pb.GroupNode.Auto
     automatic = {

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 def list_resources(objects: Iterable[pb.Object]) -> list[Resource]:
     """Return those of the objects that can have such a file."""
-    fields = {kind.field for kind in RESOURCES.values() if kind.record_owner_level is not None}
+    fields = {kind.field for kind in RESOURCES.values() if kind.has_owned_record}
     return [getattr(obj, field) for obj in objects if (field := obj.WhichOneof("kind") or "") in fields]
 
 

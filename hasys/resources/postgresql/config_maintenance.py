@@ -55,10 +55,8 @@ async def refresh_primary_config_forever(context: ReplicaContext) -> NoReturn:
     while True:
         await anyio.sleep(REFRESH_SECONDS)
         with suppress(QueryFailed):  # Other tasks decide whether the server has failed.
-            uses_start_lock = context.settings.keeps_role_out_of_backups()  # The settings must change first.
             await refresh_config(context, context.server.shared_session)
-            if uses_start_lock:
-                await _replace_standby_signal(context)
+            await _replace_standby_signal(context)
 
 
 async def _replace_standby_signal(context: ReplicaContext) -> None:

@@ -391,8 +391,7 @@ class PrimaryRole:
         await context.cluster.threads.run(
             control_data.set_marker, context.cluster, ReplicaMarkerKind.PRIMARY, new_timeline
         )
-        if uses_start_lock := context.settings.keeps_role_out_of_backups():  # The promotion removes standby.signal.
-            await context.cluster.threads.run(control_data.lock_start, context.cluster)
+        await context.cluster.threads.run(control_data.lock_start, context.cluster)  # Promotion removes standby.signal.
         await takeover.stop_native_sync(context)
         await self._wait_for_permit()
         await context.server.session.query("select pg_promote(false)")  # Its own wait polls only ten times a second.
@@ -400,8 +399,6 @@ class PrimaryRole:
             # Poll, because no event signals the end of the recovery.
             while await context.server.session.query_value("select pg_is_in_recovery()"):  # noqa: ASYNC110
                 await anyio.sleep(0.005)
-        if not uses_start_lock:
-            await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await unlogged_table_preservation.restore_unlogged_after_promotion(context.server)
         await context.cluster.threads.run(remove_chunks, context.cluster)
         timeline = await context.server.session.query_value(TIMELINE_QUERY)

@@ -102,8 +102,6 @@ class PostgresReplica:
         """Returns the addresses from which poolers connect. They are admitted like the networks of clients."""
         self.get_virtual_ips: Callable[[], Sequence[str]] = tuple
         """See :attr:`ReplicaContext.get_virtual_ips`."""
-        self.is_cluster_upgraded: Callable[[], bool] = lambda: True
-        """Returns whether no node can return to a version that expects ``standby.signal`` in a primary."""
         settings = ManagedConfig(
             cluster,
             runtime_file,
@@ -112,7 +110,6 @@ class PostgresReplica:
             prepare_archive_command=self._prepare_archive_command,
             withholds_own_command=lambda: withhold_own_command(self._context),
             node=node,
-            keeps_role_out_of_backups=lambda: self.is_cluster_upgraded(),  # It is set later.
             peer_hosts=lambda: [peer.host for peer in self.get_peers()],
         )
 
@@ -135,7 +132,7 @@ class PostgresReplica:
 
     def _prepare_archive_command(self) -> str:
         spec, ownership = self._context.get_spec().backup, self._context.stanza_ownership
-        return ownership.prepare_archive_command(spec, may_record=self.is_cluster_upgraded())
+        return ownership.prepare_archive_command(spec)
 
     @property
     def context(self) -> ReplicaContext:

@@ -113,8 +113,6 @@ class ManagedConfig:
     node: str = ""
     peer_hosts: Callable[[], Sequence[str]] = tuple
     """A function that returns the hosts of the other replicas. A standby admits them for a failover in quorum mode."""
-    keeps_role_out_of_backups: Callable[[], bool] = bool
-    """A function that returns whether the cluster level allows :attr:`role_file` and the start lock of a primary."""
     prepare_archive_command: Callable[[], str] = str
     """A blocking function that returns the required ``archive_command``, or "" if the stanza is another group's."""
     withholds_own_command: Callable[[], bool] = bool
@@ -153,7 +151,7 @@ class ManagedConfig:
 
     @property
     def _uses_role_file(self) -> bool:
-        return not self.cluster.is_debian_layout and self.keeps_role_out_of_backups()
+        return not self.cluster.is_debian_layout
 
     @property
     def main_file(self) -> Path:
@@ -335,10 +333,8 @@ class ManagedConfig:
         blocking, base = _render_settings(_BLOCKING_SETTINGS), _without_settings(base_settings, _BLOCKING_SETTINGS)
         required, archiving = self._required_values(), ""
         if "archive_command" in required:
-            required["archive_command"] = self.prepare_archive_command()
-            if self.keeps_role_out_of_backups():
-                archiving = _render_settings({"archive_command": required["archive_command"]})
-                required["archive_command"] = ""  # A server without the archive file keeps its WAL.
+            archiving = _render_settings({"archive_command": self.prepare_archive_command()})
+            required["archive_command"] = ""  # A server without the archive file keeps its WAL.
         elif self.withholds_own_command():
             required["archive_command"] = ""
         has_new_command = self._update_volatile(self.archive_file, archiving)

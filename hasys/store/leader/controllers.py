@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from hasys.api.schema.unfinished_commands import find_changing_groups
 from hasys.config import TAKEOVER_POLICIES, NodeConfig
-from hasys.model import cluster_level, event_catalog
+from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import HasysError
 from hasys.placement.agent_loss import find_groups_replaceable_after_crash, find_replaceable_groups
@@ -178,16 +178,12 @@ class Controllers:
         view = self._view_builder.build(now, self._track_term(proof, now), timing.relaxed_for_max_ttl(ttl_max))
         policy = cluster_policy.current_record(self._machine, self._config)
         mode = policy.mode
-        supports_farms = self._machine.cluster_level >= cluster_level.FARMS
         return replace(
             view,
             uses_tokens=mode.may_have_tokens,
             absent_voter=policy.absent if mode.may_have_tokens else "",
             token_nodes=policy.pair,
             two_node_takeover=mode.policy in TAKEOVER_POLICIES,
-            farms=supports_farms,
-            prepares_moves=self._machine.cluster_level >= cluster_level.DESTINATIONS,
-            confirms_moves=self._machine.cluster_level >= cluster_level.PROMOTABLE_MOVE_CHECK,
             changing_groups=find_changing_groups(self._machine.cluster()),
             changing_instances=self._farms.restarting_instances,
             primary_site=self._machine.primary_site,

@@ -52,8 +52,6 @@ class FarmReconciler:
     def build_next_store_command(self, view: ClusterView) -> store_pb2.Command | None:
         """Return the next write, or None if all farms are up to date or an instance must serve again first."""
         machine, self.next_check_at = self._machine, math.inf
-        if not view.farms:
-            return None
         self._restarting = {farm: instance for farm, instance in self._restarting.items() if farm in view.groups}
         command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
         for name, group in view.groups.items():

@@ -5,6 +5,7 @@ import socket
 from dataclasses import dataclass, field
 
 from hasys.config import Member
+from hasys.model.cluster_level import describe_too_old
 from hasys.portable import sockets
 from hasys.store.log.connections import Receiver, Sender
 
@@ -50,10 +51,14 @@ class Peer:
     """The ID of the peer's generation if that has left this member behind, from its last ``Hello``, or 0."""
     hello_count: int = 0
     """The number of ``Hello`` messages that the peer has sent, including those that were rejected."""
+    is_too_old: bool = False
+    """Whether the peer's last ``Hello`` was rejected because of its level."""
 
     @property
     def certificate_error(self) -> str:
         """Why the peer has no connection although it responds, or "" if it is connected or silent."""
+        if self.is_too_old and self.is_reachable:
+            return describe_too_old(self.name)
         return next((path.refusal for path in self.paths if path.refusal), "")
 
     @property

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from hasys.api.join.certificate_channel import ChannelServer
 from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member, NodeConfig
-from hasys.model import key_generation
+from hasys.model import cluster_level, key_generation
 from hasys.store.interfaces import ServiceClaim, TunnelAcceptor
 from hasys.store.log import connections
 from hasys.store.log.former_members import RetiredCaRefuser
@@ -218,8 +218,11 @@ class Transport:
                 f"{receiver.name} identifies itself as {hello.name} of cluster {hello.cluster_id}"
             )
         self.check_member(receiver.name)
-        self._reject_other_generation(hello)
         peer = self.peers[receiver.name]
+        peer.is_too_old = hello.level < cluster_level.BASE_LEVEL
+        if peer.is_too_old:
+            raise connections.PeerRejected(cluster_level.describe_too_old(peer.name))
+        self._reject_other_generation(hello)
         self._reject_duplicate_peer_process(peer, hello.process)
         self._reject_second_survivor(peer, hello)
         network = min(hello.network, len(peer.paths) - 1)
@@ -227,7 +230,7 @@ class Transport:
         peer.receivers.add(receiver)
         for path in peer.paths:
             path.refusal = ""
-        peer.level = max_supported_cluster_level.highest_common_level([hello.level])
+        peer.level = hello.level
         self._redial_if_peer_restarted(peer, hello.process)
         if not peer.paths[network].is_open:
             peer.paths[network].redial.set()

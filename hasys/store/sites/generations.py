@@ -20,7 +20,6 @@ from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.state import records
 from hasys.conversion.placement_input import group_of
-from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -62,12 +61,6 @@ def schedule_takeover(
     if machine.cluster() is None:
         raise Refused(
             msg("site_takeover.nothing_replicated", "{node} has not replicated any cluster state yet", node=config.name)
-        )
-    if machine.cluster_level < cluster_level.SITE_TAKEOVER:
-        raise Refused(
-            cluster_level.upgrade_required_message(
-                msg("site_takeover.feature_name", "a site takeover"), cluster_level.SITE_TAKEOVER
-            )
         )
     if planned and machine.next_generation_starter != config.name:
         return

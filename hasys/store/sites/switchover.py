@@ -30,10 +30,7 @@ from hasys.v1 import store_pb2
 
 def _candidate_nodes_at_site(group: Group, site: str, view: ClusterView) -> list[str]:
     """Return the nodes at the site on which the group could start, the preferred one first."""
-    nodes = [node for node in group.nodes_by_priority if node in view.nodes and view.nodes[node].site == site]
-    # A member that runs an earlier version makes the preferred node's replicas authoritative, even if they are
-    # incomplete.
-    return nodes if view.prepares_moves or not data_of(group) else nodes[:1]
+    return [node for node in group.nodes_by_priority if node in view.nodes and view.nodes[node].site == site]
 
 
 def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool) -> str:
@@ -41,7 +38,6 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
 
     With ``prepared``, assume that the node has been the group's destination for long enough.
     """
-    prepared = prepared and view.prepares_moves
     if reason := node_selection.find_node_obstacle(
         node, replicated_data.assume_prepared(group, node, view) if prepared else group, view
     ):
@@ -112,8 +108,6 @@ def _starts_after_move(group: Group, view: ClusterView) -> bool:
 
 def _requires_destination_at_site(site: str, group: Group, view: ClusterView) -> bool:
     """Return whether the move must wait until the group could start on a node at the site."""
-    if data_of(group) and not view.prepares_moves:
-        return True
     if site != view.primary_site:
         return _starts_after_move(group, view)
     # A move to the primary site only raises the cluster generation, so that the members of a site that has yielded can
@@ -173,7 +167,7 @@ def build_destination_writes(machine: ClusterStateMachine, site: str, view: Clus
     The target is the node at ``site`` on which the group starts after the site switchover.
     """
     mutations = []
-    for name, node in sorted(destinations_at(site, view).items()) if view.prepares_moves else ():
+    for name, node in sorted(destinations_at(site, view).items()):
         group, stored = view.groups[name], machine.get(Ref("Group", "", name))
         if stored is None or not data_of(group) or group.assignment.node in ("", node):
             continue

@@ -186,7 +186,6 @@ async def plan_install(
         volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress, virtual_ips)
         values["device"] = volume.plan.device
     created = load_manifest(definition, _render(definition, values, group, nodes, addresses)).objects
-    await preflight.check_cluster_level(cluster, definition, created)
     if values.get("data") == "disk" and not (is_upgrade or manifest_only):
         await preflight.check_shared_disk(cluster, values.get("device", ""), created, nodes, READY_TIMEOUT_SECONDS)
         disks = list(filter(None, map(shared_device, filter(None, map(unwrap_resource, created)))))
@@ -259,32 +258,16 @@ async def _check_service(
 ) -> list[str]:  # fmt: skip
     """Check the service's configuration, and return warnings. Raises :class:`Refused`.
 
-    Features that this cluster cannot provide are turned off in ``values``, so that the module still installs.
+    If the configuration cannot be replicated, that is turned off in ``values``, so that the module still installs.
     """
     source = stored.active if stored is not None and stored.active else nodes[0]
     replicated = stored.directories if stored is not None else set()
     added = [path for path in preflight.config_directories(values) if path not in replicated]
     checks_address = preflight.checks_address(values)
-    warnings, disabled = [], {}
-    if not await preflight.supports_new_features(cluster):
-        disabled = {preflight.CONFIG_KEY: "local"} if added else {}
-        if checks_address and preflight.CHECK_ADDRESS_KEY in values:
-            disabled[preflight.CHECK_ADDRESS_KEY] = "no"
-        if disabled:
-            warnings.append(
-                msg(
-                    "module_install.level_too_low",
-                    "using {settings}, because not every member has been upgraded; afterward, run '{command}'",
-                    settings=", ".join(f"{name}={value}" for name, value in disabled.items()),
-                    command=f"hasys module upgrade {group}" + "".join(f" --set {n}={values[n]}" for n in disabled),
-                )
-            )
-    elif obstacle := await preflight.find_config_obstacle(cluster, added, nodes):
-        disabled = {preflight.CONFIG_KEY: "local"}
-        warnings.append(obstacle)
+    if obstacle := await preflight.find_config_obstacle(cluster, added, nodes):
+        values[preflight.CONFIG_KEY], warnings = "local", [obstacle]
     else:
-        warnings += await preflight.find_node_specific_config(cluster, added, source)
-    values |= disabled
+        warnings = list(await preflight.find_node_specific_config(cluster, added, source))
     if checks_address and addresses is not None:
         # Replicated configuration replaces that of the other nodes.
         checked = [source] if preflight.config_directories(values) else nodes

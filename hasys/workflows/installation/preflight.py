@@ -5,9 +5,8 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import KINDS, ref_of, unwrap_resource
+from hasys.api.schema.kinds import unwrap_resource
 from hasys.api.schema.node_steps import volume_steps
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.modules import templates
@@ -41,15 +40,6 @@ def config_directories(values: Mapping[str, str]) -> list[str]:
     return [path for name, path in values.items() if name.endswith(_CONFIG_DIRECTORY_SUFFIX)]
 
 
-async def supports_new_features(cluster: Client) -> bool:
-    """Return whether every member can replicate directories below /etc and monitor a service at its virtual IP."""
-    return await _has_level(cluster, cluster_level.ROUTINE_OPERATIONS)
-
-
-async def _has_level(cluster: Client, level: int) -> bool:
-    return all(obj.cluster.status.level >= level for obj in (await cluster.list("Cluster")).objects)
-
-
 async def check_shared_disk(
     cluster: Client, device: str, objects: Iterable[pb.Object], nodes: Sequence[str], timeout: int
 ) -> None:
@@ -81,24 +71,9 @@ async def check_reservations(cluster: Client, group: str, devices: Sequence[str]
 
     Raises :class:`Refused` if another group has reserved one.
     """
-    if not await _has_level(cluster, cluster_level.DISK_RESERVATIONS):
-        return []
     calls = [(node, volume_steps.reservation(device, group, list(devices))) for device in devices for node in nodes]
     risks = [await call_step(cluster, node, call) for node, call in calls]
     return [risk for risk in dict.fromkeys(risks) if risk]
-
-
-async def check_cluster_level(cluster: Client, definition: Module, objects: Iterable[pb.Object]) -> None:
-    """Raise :class:`Refused` if the module has a kind of object that not every member supports."""
-    needed = max(KINDS[ref_of(obj).kind].level for obj in objects)
-    if any(
-        max(obj.cluster.status.level, cluster_level.BASE_LEVEL) < needed
-        for obj in (await cluster.list("Cluster")).objects
-    ):
-        feature = msg(
-            "feature.module", "version {version} of module {name}", version=definition.version, name=definition.name
-        )
-        raise Refused(cluster_level.upgrade_required_message(feature, needed))
 
 
 def checks_address(values: Mapping[str, str]) -> bool:
@@ -205,9 +180,3 @@ def _listen_advice(listener: Listener, values: Mapping[str, str], files: Iterabl
     if path:
         return msg("module_install.listen_setting_in_file", "set '{setting}' in {path}", setting=setting, path=path)
     return msg("module_install.listen_setting", "set '{setting}' in its configuration, restart it", setting=setting)
-
-
-async def can_prepare(cluster: Client) -> bool:
-    """Return whether every member knows the steps of a preparation."""
-    clusters = (await cluster.list("Cluster")).objects
-    return all(obj.cluster.status.level >= cluster_level.APPLICATIONS for obj in clusters)

@@ -19,7 +19,6 @@ from hasys.util.install_hints import placeholder
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import feature_table
 from hasys.workflows.installation.modules import PREPARE_TIMEOUT_SECONDS, READY_TIMEOUT_SECONDS, render_requirements
-from hasys.workflows.installation.preflight import supports_new_features
 from hasys.workflows.membership.group_nodes import GroupObjects
 from hasys.workflows.node_selection import check_server_requirements
 from hasys.workflows.progress import ProgressCallback
@@ -135,8 +134,7 @@ async def check_software(client: Client, node: str, plan: NodePreparation) -> No
 
 async def run_steps(client: Client, node: str, plan: NodePreparation) -> None:
     """Stop and disable the group's services on the node. Raises ``Refused`` if a command fails."""
-    # Below this level, a node may be too old to run the steps of 'hasys protect'.
-    if plan.has_own_units and await supports_new_features(client) and (take_over_on := feature_table.TAKE_OVER.find()):
+    if plan.has_own_units and (take_over_on := feature_table.TAKE_OVER.find()):
         await take_over_on(client, node, plan.group)
     else:
         await check_server_requirements(client, [node], plan.steps, PREPARE_TIMEOUT_SECONDS)

@@ -15,7 +15,6 @@ from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import manager_protection
-from hasys.workflows.installation.preflight import supports_new_features
 from hasys.workflows.membership import group_sites, node_preparation
 from hasys.workflows.membership.group_nodes import (
     GroupObjects,
@@ -487,7 +486,7 @@ def _find_obstacles(objects: GroupObjects, view: api.GroupView, node: str, is_re
 
 async def _describe_breaking_differences(client: Client, node: str, groups: Sequence[str]) -> list[str]:
     """Return a message for each group in which the node has breaking differences that are not accepted."""
-    if not groups or not await supports_new_features(client):
+    if not groups:
         return []
     pending = groups
     async for _ in Attempts(REPORT_TIMEOUT_SECONDS, REPORT_POLL_SECONDS):

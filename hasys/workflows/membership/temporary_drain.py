@@ -9,7 +9,6 @@ from hasys.api.schema.unfinished_commands import REPLACEMENT, replacement_remedy
 from hasys.model.coded_messages import msg
 from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.membership.group_nodes import list_groups, list_groups_of_node, load_group
 from hasys.workflows.membership.members import DRAIN_TIMEOUT_SECONDS
 from hasys.workflows.operations import run_operation_or_raise
@@ -52,7 +51,7 @@ async def drained_until_prepared(
 async def _needs_software(client: Client, node: str) -> bool:
     groups = [await load_group(client, name) for name in await list_groups_of_node(client, node)]
     kinds = (resource_kind(resource) for group in groups for resource in group.resources)
-    return any(kind.needs_software for kind in kinds) and await can_prepare(client)
+    return any(kind.needs_software for kind in kinds)
 
 
 async def _is_drained(client: Client, node: str) -> bool:

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds.postgresql import stanza_key
 from hasys.api.schema.node_steps import postgresql_steps
-from hasys.model import cluster_level
 from hasys.model import postgresql_backup_actions as actions
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused, TimedOut
@@ -53,7 +52,6 @@ async def set_up_backups(
     ``HasysError`` on failure, in which case the spec is unchanged.
     """
     database = await find_database(cluster, name)
-    database.require_level(msg("feature.postgresql_backup", "a PostgreSQL backup"))
     previous, spec = database.resource.spec.backup, pb.PostgreSQLBackup(stanza=database.group.metadata.name)
     spec.MergeFrom(previous)
     change(spec)
@@ -77,7 +75,7 @@ async def set_up_backups(
     found = await call_step(cluster, primary, prepare)
     is_remembered = stanza_key(spec) in database.resource.spec.read_only_stanzas
     if read_only is None and location != _location(previous):
-        read_only = is_remembered or _must_only_read(spec, found, database.level)
+        read_only = is_remembered or _must_only_read(spec, found)
     elif read_only is None and found.get("is_copy") and not spec.read_only:
         raise Refused(actions.copy_message(name, spec.stanza))
     if read_only is not None and (is_remembered or read_only != spec.read_only):
@@ -124,10 +122,10 @@ async def has_stanza(cluster: Client, name: str, spec: pb.PostgreSQLBackup) -> b
     return True
 
 
-def _must_only_read(spec: pb.PostgreSQLBackup, found: actions.StanzaFacts, level: int) -> bool:
+def _must_only_read(spec: pb.PostgreSQLBackup, found: actions.StanzaFacts) -> bool:
     """Return ``readOnly`` for a newly chosen stanza. Raise ``Refused`` if only the administrator can know."""
-    if found["is_foreign"]:  # pgBackRest rejects this database's WAL until a restore, which then needs the level.
-        return level >= cluster_level.POSTGRESQL_COPIES
+    if found["is_foreign"]:  # pgBackRest rejects this database's WAL until a restore.
+        return True
     if found.get("has_other_writer") or found.get("is_copy"):
         raise Refused(
             msg(

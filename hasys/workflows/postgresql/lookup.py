@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.data_holders import holders_of
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.data_holders import DataHolders
 from hasys.model.errors import NotFound, Refused
@@ -21,8 +20,6 @@ class Database:
 
     group: pb.Group
     resource: pb.PostgreSQL
-    level: int
-    """The cluster level."""
 
     @property
     def record(self) -> pb.Copies:
@@ -38,15 +35,10 @@ class Database:
         """The group and the name of the resource, which are the first arguments of its steps."""
         return self.resource.metadata.group, self.resource.metadata.name
 
-    def require_level(self, feature: str) -> None:
-        """Raise ``Refused`` unless every member supports the ``hasys postgresql`` commands."""
-        if self.level < cluster_level.POSTGRESQL_OPERATIONS:
-            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS))
-
 
 async def find_database(cluster: Client, name: str) -> Database:
     """Return the database called ``name``. Raise ``NotFound``, or ``Refused`` if the name is ambiguous."""
-    objects = [obj for kind in ("Cluster", "Group", "PostgreSQL") for obj in (await cluster.list(kind)).objects]
+    objects = [obj for kind in ("Group", "PostgreSQL") for obj in (await cluster.list(kind)).objects]
     return select_database(objects, name)
 
 
@@ -72,8 +64,7 @@ def select_database(objects: Sequence[pb.Object], name: str) -> Database:
                 names=", ".join(f"{group_name}/{resource.metadata.name}" for resource in matches),
             )
         )
-    level = max(obj.cluster.status.level for obj in objects if obj.HasField("cluster"))
-    return Database(group, matches[0], level)
+    return Database(group, matches[0])
 
 
 def database_not_found_message(name: str) -> str:

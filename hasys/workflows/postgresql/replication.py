@@ -31,7 +31,6 @@ class ReplicationChange:
 
 def plan_change(database: Database, change: ReplicationChange, sites: dict[str, str]) -> pb.PostgreSQL:
     """Return the resource with the new settings. ``sites`` has the site of each node. Raise ``Refused``."""
-    database.require_level(msg("feature.postgresql_replication", "a PostgreSQL replication mode"))
     resource = pb.PostgreSQL(metadata=database.resource.metadata, spec=database.resource.spec)
     resource.metadata.resource_version = 0  # The reports of the replicas keep changing it.
     spec = resource.spec

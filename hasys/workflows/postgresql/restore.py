@@ -185,7 +185,6 @@ async def list_reachable_nodes(cluster: Client) -> set[str]:
 
 def choose_node(database: Database, reachable: set[str], requested: str, *, accept_loss: bool) -> str:
     """Return the node on which to restore. Raise ``Refused`` if the database cannot be restored there."""
-    database.require_level(msg("feature.postgresql_restore", "restoring a database"))
     group = database.group
     if not database.resource.spec.HasField("backup"):
         raise Refused(

@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import postgresql_steps
-from hasys.model import cluster_level
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.postgresql_settings import PendingRestart, Setting
@@ -36,7 +35,6 @@ class Servers:
     async def find(cls, cluster: Client, name: str) -> Servers:
         """Look up the database called ``name``. Raise ``NotFound`` or ``Refused``."""
         database = await find_database(cluster, name)
-        database.require_level(msg("feature.postgresql_config", "managing PostgreSQL settings"))
         metadata = database.resource.metadata
         resources = (
             resource for group in (await cluster.status(metadata.group)).groups for resource in group.resources
@@ -71,8 +69,6 @@ class Servers:
 
     def select_for_repair(self, node: str) -> list[str]:
         """Return the nodes whose files must be changed directly, because the server that would do it is down."""
-        if self.database.level < cluster_level.POSTGRESQL_REPAIR:
-            return []
         if node:
             return [r.node for r in self.view.replicas if r.node == node and r.state not in _RUNNING_STATES]
         return [] if self.primary else [replica.node for replica in self.view.replicas]

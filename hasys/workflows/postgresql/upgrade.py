@@ -66,9 +66,8 @@ class Target:
 
 
 async def find_target(cluster: Client, name: str) -> Target:
-    """Return the database called ``name``. Raise ``NotFound``, or ``Refused`` if the cluster level is too low."""
+    """Return the database called ``name``. Raise ``NotFound``, or ``Refused`` if the name is ambiguous."""
     database = await find_database(cluster, name)
-    database.require_level(msg("feature.major_upgrade", "a major upgrade of PostgreSQL"))
     metadata = database.resource.metadata
     replicas = [
         replica

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 from hasys.api.schema.node_steps import job_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config.state.rolling_plan import RollingPlan
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.model.node_jobs import JobReport
@@ -64,9 +63,6 @@ class RollingRunner:
 
     async def check_cluster(self) -> None:
         """Raise ``Refused`` unless the cluster is ready for the run, without changing anything."""
-        clusters, level = (await self._cluster.list("Cluster")).objects, cluster_level.ROUTINE_OPERATIONS
-        if any(obj.cluster.status.level < level for obj in clusters):
-            raise Refused(cluster_level.upgrade_required_message(_REASON, level))
         obstacles = ""
         async for _ in Attempts(SETTLE_SECONDS, POLL_SECONDS):
             if not (obstacles := await self._find_obstacles(await self._cluster.status())):

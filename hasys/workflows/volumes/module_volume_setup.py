@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import volume_steps
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
 from hasys.model.errors import HasysError, Refused
@@ -119,16 +118,12 @@ async def _stage_in_parts(cluster: Client, volume: PendingVolume, on_progress: P
     return part["is_unused"]
 
 
-async def _has_level(cluster: Client, level: int) -> bool:
-    return all(obj.cluster.status.level >= level for obj in (await cluster.list("Cluster")).objects)
-
-
 async def stage_data(cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress) -> bool:
     """Copy the data of the stopped service, and return whether a copy is staged. Raises :class:`Refused`.
 
     Until :func:`commit_data`, the service may resume in its directory, because another attempt updates the copy.
     """
-    first, plan = volume.nodes[0], volume.plan.to_json()
+    first = volume.nodes[0]
     on_progress(
         msg(
             "volume_workflow.copying_data",
@@ -138,21 +133,14 @@ async def stage_data(cluster: Client, volume: PendingVolume, on_progress: Progre
             device=volume.plan.device,
         )
     )
-    if await _has_level(cluster, cluster_level.LARGE_DATA):
-        return await _stage_in_parts(cluster, volume, on_progress)
-    can_stage, stage = (
-        await _has_level(cluster, cluster_level.STAGED_COPIES),
-        volume_steps.stage(plan, volume.directory),
-    )
-    return can_stage and await call_step(cluster, first, stage, volume.description)
+    return await _stage_in_parts(cluster, volume, on_progress)
 
 
 async def is_unused(cluster: Client, volume: PendingVolume) -> bool:
     """Return whether it is certain, after a commit has failed, that another attempt would update the copy."""
     step = volume_steps.stage_part(volume.plan.to_json(), volume.directory)
     with suppress(HasysError):
-        if await _has_level(cluster, cluster_level.LARGE_DATA):
-            return (await call_step(cluster, volume.nodes[0], step, volume.description))["is_unused"]
+        return (await call_step(cluster, volume.nodes[0], step, volume.description))["is_unused"]
     return False
 
 
@@ -175,13 +163,10 @@ async def check_unused(cluster: Client, volume: PendingVolume) -> None:
 async def commit_data(
     cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress, *, is_staged: bool
 ) -> None:
-    """Make the copy final. Members that cannot stage a copy make it now. Raises :class:`Refused`."""
-    first, plan, is_filled = volume.nodes[0], volume.plan.to_json(), is_staged
+    """Make the copy final. Raises :class:`Refused`."""
     if is_staged:
-        await call_step(cluster, first, volume_steps.commit(plan), volume.description)
-    elif not await _has_level(cluster, cluster_level.STAGED_COPIES):
-        is_filled = await call_step(cluster, first, volume_steps.fill(plan, volume.directory), volume.description)
-    if not is_filled:
+        await call_step(cluster, volume.nodes[0], volume_steps.commit(volume.plan.to_json()), volume.description)
+    else:
         on_progress(
             msg(
                 "volume_workflow.existing_files_kept",

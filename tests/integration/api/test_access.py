@@ -707,16 +707,6 @@ async def test_user_certificate_gets_permissions_of_its_access_object(
             await user.delete(Ref("VirtualIP", "web", "ip"))
 
 
-async def test_manager_has_read_only_access_to_everything_during_upgrade(two_groups: Cluster) -> None:
-    files = two_groups.authority.issue("office", MANAGER)
-    two_groups.set_feature_level(KINDS["Access"].level - 1)
-    for server in ("n1", "n2"):
-        async with Client(two_groups.context(files, server)) as office:
-            assert len((await office.on_behalf("kim").list("Group")).objects) == 2
-            with pytest.raises(Denied, match=pattern("cluster_level.unsupported", level=7)):
-                await office.on_behalf("kim").create_operation(switchover())
-
-
 @proves("T68")
 @pytest.mark.parametrize("server", ["n1", "n2"])
 @pytest.mark.parametrize("role", [USER, MANAGER])

@@ -3,7 +3,6 @@
 import pytest
 
 from hasys.api.schema.errors import TooLarge
-from hasys.model.cluster_level import UNFINISHED_COMMANDS
 from hasys.store.limits import MAX_OBJECT_BYTES
 from hasys.workflows.tracking import track_command
 from tests.support.api.cluster import Cluster
@@ -15,18 +14,10 @@ def stored_remedies(cluster: Cluster) -> list[str]:
     return [record.remedy for record in cluster.machine.list("Cluster")[0].cluster.status.unfinished_commands]
 
 
-@pytest.mark.parametrize(
-    ("role", "name", "level", "expected"),
-    [
-        ("admin", "admin", UNFINISHED_COMMANDS, ["hasys start web"]),
-        ("admin", "admin", UNFINISHED_COMMANDS - 1, []),
-        ("node", "n1", UNFINISHED_COMMANDS, []),
-    ],
-)
-async def test_command_is_recorded_only_for_administrators_of_an_upgraded_cluster(
-    cluster: Cluster, role: str, name: str, level: int, expected: list[str]
+@pytest.mark.parametrize(("role", "name", "expected"), [("admin", "admin", ["hasys start web"]), ("node", "n1", [])])
+async def test_command_is_recorded_only_for_administrators(
+    cluster: Cluster, role: str, name: str, expected: list[str]
 ) -> None:
-    cluster.set_feature_level(level)
     async with track_command(await cluster.client(role, name, "n2"), "web", "hasys module upgrade", "hasys start web"):
         assert stored_remedies(cluster) == expected
         cluster.elect("n3")

@@ -5,7 +5,6 @@ import pytest
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.postgresql_replication import keep_replication_settings
-from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.errors import Refused, TimedOut
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql.replication import ReplicationChange, change_replication
@@ -25,23 +24,18 @@ def stored_spec(cluster):
     return cluster.machine.get(Ref("PostgreSQL", "web", "db")).postgresql.spec
 
 
-@pytest.mark.parametrize(
-    ("level", "expected"), [(POSTGRESQL_OPERATIONS - 1, Spec.Fallback), (POSTGRESQL_OPERATIONS, Spec.Never)]
-)
-async def test_only_a_new_database_gets_asynchronous_remote_replicas(cluster, level, expected):
+@pytest.mark.parametrize(("is_from_old_release", "expected"), [(True, Spec.Fallback), (False, Spec.Never)])
+async def test_only_a_new_database_gets_asynchronous_remote_replicas(
+    cluster, monkeypatch, is_from_old_release, expected
+):
     client = await cluster.client()
-    cluster.set_feature_level(level)
-    await client.apply([group("web"), database()])
-    cluster.set_feature_level(POSTGRESQL_OPERATIONS)
+    with monkeypatch.context() as old_release:
+        if is_from_old_release:
+            old_release.setattr("hasys.api.schema.kinds.postgresql.complete_replication", lambda *_: None)
+        await client.apply([group("web"), database()])
     assert (await client.apply([database()])).results[0].action == "unchanged"
     await client.apply([database(replication=Spec.Quorum)])
     assert stored_spec(cluster).remote_synchronous == expected
-
-
-async def test_mode_needs_the_cluster_level(cluster):
-    cluster.set_feature_level(POSTGRESQL_OPERATIONS - 1)
-    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", level=POSTGRESQL_OPERATIONS)):
-        await (await cluster.client()).apply([group("web"), database(replication=Spec.Quorum)])
 
 
 @pytest.mark.parametrize(

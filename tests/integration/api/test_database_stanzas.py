@@ -2,7 +2,6 @@
 
 import pytest
 
-from hasys.model.cluster_level import POSTGRESQL_COPIES
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql.backup import turn_off_backups
 from hasys.workflows.postgresql.lookup import find_database
@@ -35,10 +34,8 @@ async def test_a_stanza_stays_read_only_while_backups_are_off(cluster, read, app
     assert (await client.apply([database(**applied)])).results[0].action == "unchanged"
 
 
-@pytest.mark.parametrize("level", [POSTGRESQL_COPIES - 1, POSTGRESQL_COPIES])
-async def test_the_list_in_the_manifest_of_a_copy_does_not_stop_the_backups_of_production(cluster, level):
+async def test_the_list_in_the_manifest_of_a_copy_does_not_stop_the_backups_of_production(cluster):
     client, exported = await cluster.client(), database(repository="/a")
-    cluster.set_feature_level(level)
     exported.postgresql.spec.read_only_stanzas.append("/a:db")
     for _ in ("create", "update"):
         await client.apply([group("web"), exported])

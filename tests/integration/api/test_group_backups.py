@@ -4,7 +4,6 @@ import pytest
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.server.editor_permissions import check_editor_changes
-from hasys.model.cluster_level import BACKUPS
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.support.messages import pattern
@@ -51,13 +50,6 @@ async def test_unusable_settings_are_refused(cluster):
     directory = pb.Object(replicated_directory={"metadata": {"name": "d", "group": "web"}, "spec": {"path": "/srv"}})
     with pytest.raises(Invalid, match=pattern("group_backup.inside_data")):
         await client.apply([directory])
-
-
-async def test_settings_need_their_level(cluster):
-    client = await cluster.client()
-    cluster.set_feature_level(BACKUPS - 1)
-    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported")):
-        await client.apply([web(**SETTINGS)])
 
 
 def test_editor_can_omit_the_settings_but_not_remove_them():

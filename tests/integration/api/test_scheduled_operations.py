@@ -8,10 +8,9 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.errors import Invalid
-from hasys.model.cluster_level import SCHEDULED_OPERATIONS
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster
-from tests.support.messages import english, pattern
+from tests.support.messages import pattern
 from tests.support.store.builders import group
 
 pytestmark = pytest.mark.anyio
@@ -66,14 +65,3 @@ async def test_pause_duration_is_converted_with_server_clock(cluster: Cluster) -
     spec = (await client.create_operation(Spec(type=Spec.Pause, group="web", lasts=Duration(seconds=7200)))).spec
     assert not spec.HasField("lasts")
     assert abs(spec.until.seconds - time.time() - 7200) < 30
-
-
-async def test_scheduling_is_rejected_until_all_members_support_it(cluster: Cluster) -> None:
-    client = await cluster.client()
-    await client.apply([group()])
-    cluster.set_feature_level(SCHEDULED_OPERATIONS - 1)
-    with pytest.raises(
-        Invalid,
-        match=pattern("cluster_level.unsupported", feature=english("feature.scheduled_operation", type="Switchover")),
-    ):
-        await client.create_operation(Spec(type=Spec.Switchover, group="web", at=from_now(60)))

@@ -1,20 +1,19 @@
 """Test the API end to end on loopback, with real gRPC and TLS and an in-memory engine."""
 
 import asyncio
-from dataclasses import fields
+from dataclasses import fields, replace
 
 import pytest
 
 from hasys.api.schema.errors import Denied, Invalid, TooLarge
-from hasys.api.schema.kinds import Ref, copy_object
+from hasys.api.schema.kinds import KINDS, Ref, copy_object
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.api.schema.protobuf_time_conversion import duration, timing_of
-from hasys.model.cluster_level import BASE_LEVEL, FAILOVER_OPTIONS, LAST_NODE
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import Conflict, NotFound
 from hasys.model.timing import PROFILES, Timing
 from hasys.v1 import api_pb2, store_pb2
-from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from tests.support.api.cluster import Cluster
@@ -71,23 +70,8 @@ async def test_lease_cannot_grow_beyond_half_of_a_watchdog_timeout(cluster: Clus
             await client.apply([cluster_with_timing("wan", ttl=6.1)], dry_run=dry_run)
 
 
-async def test_profile_fastest_is_refused_while_a_member_may_not_know_its_name(cluster: Cluster) -> None:
-    client = await cluster.client()
-    await client.apply([cluster_with_timing("fast")])
-    cluster.set_feature_level(FAILOVER_OPTIONS - 1)
-    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", level=FAILOVER_OPTIONS)):
-        await client.apply([cluster_with_timing("fastest")])
-    cluster.set_feature_level(FAILOVER_OPTIONS)
-    await client.apply([cluster_with_timing("fastest")])
-
-
-async def test_last_node_setting_needs_its_level_and_outlasts_a_manifest_without_it(cluster: Cluster) -> None:
+async def test_last_node_setting_outlasts_a_manifest_without_it(cluster: Cluster) -> None:
     client, desired = await cluster.client(), cluster_with_timing("fast")
-    desired.cluster.spec.last_node = pb.ClusterSpec.Serve
-    cluster.set_feature_level(LAST_NODE - 1)
-    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", level=LAST_NODE)):
-        await client.apply([desired])
-    cluster.set_feature_level(LAST_NODE)
     for value in (pb.ClusterSpec.Serve, pb.ClusterSpec.Stop):
         desired.cluster.spec.last_node = value
         await client.apply([desired])
@@ -144,33 +128,27 @@ async def test_invalid_apply_lists_every_fault_and_changes_nothing(cluster: Clus
     assert cluster.machine.revision == revision
 
 
-async def test_new_features_are_rejected_until_all_members_are_upgraded(cluster: Cluster) -> None:
-    client = await cluster.client()
-    fencing = pb.Object()
-    fencing.fencing.metadata.name = "n1"
+async def test_kind_of_a_new_level_is_rejected_until_all_members_are_upgraded(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, fencing = await cluster.client(), pb.Object(fencing={"metadata": {"name": "n1"}})
     fencing.fencing.spec.agent = "fence_ipmilan"
-    restart = pb.OperationSpec(type=pb.OperationSpec.RestartProcess, node="n1", role="agent")
-    await client.apply([group("web")])
+    monkeypatch.setitem(KINDS, "Fencing", replace(KINDS["Fencing"], level=LEVEL))
     cluster.set_feature_level(BASE_LEVEL)
     revision = cluster.machine.revision
     with pytest.raises(
         Invalid, match=pattern("cluster_level.unsupported", feature=english("feature.kind", kind="Fencing"))
     ):
         await client.apply([group("web"), fencing])
-    prefer_monitor = pb.Object()
-    prefer_monitor.monitor.metadata.MergeFrom(pb.Metadata(name="near", group="web"))
-    prefer_monitor.monitor.spec.MergeFrom(mpb.MonitorSpec(cpu=mpb.LoadMonitor(limit=9), action="Prefer", on="All"))
-    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", feature=english("feature.monitor"))):
-        await client.apply([group("web"), prefer_monitor])
-    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", feature="RestartProcess")):
-        await client.create_operation(restart)
-    for operation_type in (pb.OperationSpec.Stop, pb.OperationSpec.Start):
-        with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", level=6)):
-            await client.create_operation(pb.OperationSpec(type=operation_type, group="web"))
     assert cluster.machine.revision == revision
     cluster.set_feature_level(LEVEL)
     await client.apply([group("web"), fencing])
-    assert (await client.create_operation(restart)).status.state == "Pending"
+
+
+async def test_stored_level_of_an_old_release_withholds_no_feature(cluster: Cluster) -> None:
+    cluster.set_feature_level(0)
+    response = await (await cluster.client()).apply([group("web")])
+    assert [result.action for result in response.results] == ["created"]
 
 
 async def test_dry_run_reports_actions_and_changes_nothing(cluster: Cluster) -> None:

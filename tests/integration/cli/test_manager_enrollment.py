@@ -9,14 +9,11 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from google.protobuf.message import Message
 
 from hasys.api.client import join_manager, load_context
-from hasys.api.schema.kinds import KINDS
 from hasys.cli import manager_rights
 from hasys.config import Member
 from hasys.manager.data_directory import DataDirectory
-from hasys.model.cluster_level import ADMIN_CEILING
 from hasys.model.errors import Refused
 from hasys.node.certificates.pki import common_name, fingerprint, organizational_unit, read_certificate
 from hasys.node.installation.manager_systemd_units import SandboxedService
@@ -109,23 +106,6 @@ def test_unnamed_managers_get_unique_names_and_can_be_listed_and_revoked(
     )
 
 
-def test_manager_invited_during_upgrade_is_read_only_and_user_is_warned(
-    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
-) -> None:
-    upgraded_cluster.set_level(KINDS["Manager"].level - 1)
-
-    def refuse_as_old_leader(request: Message) -> None:
-        if isinstance(request, api.ListRequest) and request.kind == "Manager":
-            raise Refused("kind 'Manager' is unknown")
-
-    upgraded_cluster.before_request = refuse_as_old_leader
-    result = joinable.run("manager", "invite", "--door-port", joinable.port)
-    assert (result.exit_code, has_message(result.stderr, "cli_manager.read_only_during_upgrade")) == (0, True), (
-        result.output
-    )
-    assert not upgraded_cluster.sent(api.ApplyRequest)
-
-
 def test_invite_requires_ca_key(upgraded_cluster: SimulatedCluster, joinable: JoinableCluster) -> None:
     (joinable.base_dir / "ca").rename(joinable.base_dir / "safe")
     result = joinable.run("manager", "invite")
@@ -181,13 +161,8 @@ def test_script_grants_only_the_rights_that_it_names(
     assert upgraded_cluster.get("Manager", "office").spec.certificate == certificate
 
 
-def test_ceiling_admin_needs_consent_and_an_upgraded_cluster(
-    upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
-) -> None:
+def test_ceiling_admin_needs_consent(upgraded_cluster: SimulatedCluster, joinable: JoinableCluster) -> None:
     assert has_message(joinable.run("manager", "invite", "--ceiling", "admin").output, "cli_manager.admin_needs_yes")
-    upgraded_cluster.set_level(ADMIN_CEILING - 1)
-    result = joinable.run("manager", "invite", "--ceiling", "admin", "--yes")
-    assert has_message(result.output, "cluster_level.unsupported")
     assert upgraded_cluster.names("Manager") == []
 
 

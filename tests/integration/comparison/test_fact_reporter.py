@@ -14,7 +14,7 @@ from hasys.api.schema import differences
 from hasys.api.server import difference_updates
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
-from hasys.model.cluster_level import APPLICATIONS
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import Unavailable
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
 from hasys.reconciler.monitoring.fact_reporter import CPU_SHARE, FactReporter
@@ -32,7 +32,7 @@ UNIT = pb.Object(
         metadata=pb.Metadata(name="server", group="web"), spec=pb.SystemdUnitSpec(unit="app.service")
     )
 )
-CLUSTER = pb.Object(cluster={"metadata": {"name": "office"}, "status": {"level": APPLICATIONS}})
+CLUSTER = pb.Object(cluster={"metadata": {"name": "office"}, "status": {"level": BASE_LEVEL}})
 
 
 @pytest.fixture

@@ -5,9 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.schema.kinds import application
 from hasys.api.schema.manifest import load
-from hasys.model import cluster_level
 from hasys.modules import templates
 from hasys.modules.builtin import builtin_modules
 from hasys.resources.drill_behavior import drill_obstacle
@@ -69,11 +67,9 @@ def run(command: list[str], directory: Path, **environment: str) -> tuple[int, s
 
 
 @pytest.mark.parametrize("move", ["live", "save", "restart"])
-def test_guest_can_be_drilled_once_every_member_knows_the_settings(move: str) -> None:
+def test_guest_can_be_drilled_with_its_drill_settings(move: str) -> None:
     machine = render(move)
-    feature = application.KIND.feature_level(machine)
-    assert feature is not None
-    assert (drill_obstacle(machine), feature[1]) == ("", cluster_level.APPLICATION_DRILLS)
+    assert drill_obstacle(machine) == ""
     machine.spec.ClearField("drill")
     assert drill_obstacle(machine)
 

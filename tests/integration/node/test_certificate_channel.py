@@ -23,7 +23,6 @@ from hasys.api.server.call_context import CommandWriter, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.model import cluster_level
 from hasys.model.errors import HasysError, Refused
 from hasys.node.certificates import helper, pki, renewal
 from hasys.node.certificates.ca_directory import CaDirectory
@@ -62,7 +61,7 @@ class Members:
                 shutil.copytree(self.original / part, root / name / part)
         self.configs = {name: load(root / name / name) for name in NAMES}
         self.listed = {name: config.me for name, config in self.configs.items()}
-        self.ca, self.level = root / "n1" / "ca", cluster_level.CA_REPLACEMENT
+        self.ca = root / "n1" / "ca"
         self.unreachable: set[str] = set()
         self.silent: set[str] = set()
         self.absent_state = "Silent"
@@ -107,7 +106,6 @@ class Members:
         (registry := MemberRegistry(*parts)).refresh()
         service = MaintenanceService(*parts, registry, CommandWriter(store.engine, "n1"), lambda: None)
         store.methods.update((method.path, method) for method in service_methods(service, "Maintenance"))
-        store.set_level(self.level)
         if self.managers:
             await store.client.apply(self.managers)
         return store
@@ -341,12 +339,6 @@ def test_replacement_needs_force_to_leave_a_manager_behind(members: Members, mon
     with pytest.raises(Refused, match=pattern("ca_replacement.managers_silent")):
         members.replace_ca()
     assert has_message(members.replace_ca(force=True), "ca_replacement.managers_left_behind", names="office")
-
-
-def test_replacement_is_refused_while_members_have_an_earlier_version(members: Members) -> None:
-    members.level -= 1
-    with pytest.raises(Refused, match=pattern("ca_replacement.old_members")):
-        members.replace_ca()
 
 
 def test_files_of_a_member_that_has_not_joined_are_reissued_for_the_new_ca(members: Members) -> None:

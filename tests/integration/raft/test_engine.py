@@ -18,6 +18,7 @@ from typing import Any, cast
 
 import pytest
 
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
 from hasys.model.timing import PROFILES
 from hasys.store.log import proposals
@@ -375,13 +376,15 @@ async def test_other_cluster_with_same_ca_is_refused(cluster: Cluster) -> None:
 async def test_second_process_of_member_is_refused_while_first_is_connected(cluster: Cluster) -> None:
     leader = cluster.leader() or ""
     name = leader if leader != "n1" else "n2"
-    hello = encode_frame(pb.Hello(cluster_id="engine-test", name=name, protocol=1, process=7, blank=True))
+    hello = encode_frame(
+        pb.Hello(cluster_id="engine-test", name=name, protocol=1, level=BASE_LEVEL, process=7, blank=True)
+    )
     await assert_rejected(cluster, hello, client_tls_context(cluster, cluster.ca, name))
 
 
 @proves("T20")
 async def test_undecodable_frame_is_refused(cluster: Cluster) -> None:
-    hello = encode_frame(pb.Hello(cluster_id="engine-test", name="n2", protocol=1))
+    hello = encode_frame(pb.Hello(cluster_id="engine-test", name="n2", protocol=1, level=BASE_LEVEL))
     await assert_rejected(
         cluster, hello + struct.pack(">I", 3) + b"\xff\xff\xff", client_tls_context(cluster, cluster.ca, "n2")
     )

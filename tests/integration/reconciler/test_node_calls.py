@@ -20,7 +20,6 @@ from hasys.cli.main import app
 from hasys.features.backups.agent import wiring as backups
 from hasys.features.backups.agent.restores.service import RestoreService
 from hasys.features.protect.steps.services import step_command as service_command
-from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.drill_options import DrillInconclusive
 from hasys.model.errors import HasysError, Refused, TimedOut
@@ -53,7 +52,6 @@ class Node:
     def __init__(self, directory: Path, mode: str) -> None:
         self._directory, self._mode = directory, mode
         self.has_replies = mode == "current"
-        self.level = NODE_REPLIES - (mode == "old member")
         self.size_error = pattern("node_call.reply_too_large" if self.has_replies else "node_call.reply_needs_upgrade")
         self.noise = b""
         self.drill, self.replica = AsyncMock(), AsyncMock()
@@ -78,7 +76,7 @@ class Node:
         report, outputs = AsyncMock(return_value=()), OutputFiles(self._directory / "output")
         await CommandExecutor(
             "n1", Cgroup(self._directory), RuntimeRecords(self._directory), outputs, report, Mock(pid_of=lambda _: 0),
-            AsyncMock(side_effect=self.handlers.get), self.drill, get_fencings=tuple, get_level=lambda: self.level,
+            AsyncMock(side_effect=self.handlers.get), self.drill, get_fencings=tuple,
         ).run(operations())  # fmt: skip
         assert not list(outputs.directory.glob("*/*"))
         return self.finish(report.call_args.args[0].runs[0].result)
@@ -97,7 +95,7 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-@pytest.fixture(params=["current", "old client", "old member"])
+@pytest.fixture(params=["current", "old client"])
 def node(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     node = Node(tmp_path, request.param)
     monkeypatch.setattr(script_runner, "run", lambda *arguments: anyio.to_thread.run_sync(node.run_program, *arguments))
@@ -229,7 +227,6 @@ async def test_job_reports_the_end_of_its_output(node: Any, is_witness: bool, mo
         client, config = AsyncMock(), Mock()
         client.__aenter__.return_value, client.__aexit__.return_value, config.name = client, False, "n1"
         client.get.return_value.operation = node.store(spec)
-        client.list.return_value.objects = [pb.Object(cluster={"status": {"level": node.level}})]
         monkeypatch.setattr(witness_job_step, "Client", lambda _: client)
         monkeypatch.setattr(witness_job_step, "from_node_config", Mock())
         await witness_job_step.run(config, "run-0")

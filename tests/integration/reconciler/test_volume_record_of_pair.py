@@ -15,7 +15,6 @@ from hasys.api.server.replica_record_updates import plan_record_change, plan_rec
 from hasys.config.policy_mode import Mode
 from hasys.conversion.records import replica_record_of
 from hasys.lease.policy_change import PolicyRecord
-from hasys.model import cluster_level
 from hasys.model.database_replica_record import Pair, ReplicaRecord
 from hasys.model.errors import Refused, Unavailable
 from hasys.node.recovery import database_override
@@ -50,7 +49,6 @@ class Store:
         group = pb.Group(metadata={"name": "db"}, spec={"nodes": [{"name": "n1"}, {"name": "n2"}]})
         self.objects = {"Group": pb.Object(group=group), "ReplicatedVolume": pb.Object(replicated_volume=VOLUME)}
         self.cache.apply(WatchBatch([(obj, False) for obj in self.objects.values()], True))
-        self.cache.level = cluster_level.VOLUME_OWNERS
 
     @property
     def group(self) -> pb.Group:
@@ -78,7 +76,7 @@ class Store:
 
     async def change_copies(self, request: api_pb2.ChangeCopiesRequest) -> pb.Copies:
         await self.get_group("db")
-        machine: Any = SimpleNamespace(get=lambda ref: self.objects.get(ref.kind), cluster_level=self.cache.level)
+        machine: Any = SimpleNamespace(get=lambda ref: self.objects.get(ref.kind))
         if request.HasField("put"):
             mutation, record = plan_record_replacement(request, machine, PolicyRecord(MODE))
         else:
@@ -379,19 +377,15 @@ async def test_failed_disk_is_recorded_without_the_store(pair: tuple[Agent, Agen
     assert n1.manager.get_or_create(VOLUME).record.sealed
 
 
-@pytest.mark.parametrize("obstacle", ["level", "observer"])
-async def test_writes_wait_only_once_the_record_has_an_owner(agents: tuple[Agent, Agent], obstacle: str) -> None:
+async def test_writes_wait_only_once_the_record_has_an_owner(agents: tuple[Agent, Agent]) -> None:
     n1, n2 = agents
     cache = n1.store.cache
-    if obstacle == "level":
-        cache.level -= 1
-    else:
-        cache.nodes["n2"] = pb.Node(spec={"role": pb.NodeSpec.Observer})
+    cache.nodes["n2"] = pb.Node(spec={"role": pb.NodeSpec.Observer})
     await n1.boot()
     await n2.boot()
     await n1.start()
     assert (n1.store.record.partner, n1.store.record.owner, n1.drbd.write_hold.exists()) == ("n2", "", False)
-    cache.level, n1.store.has_leader = cluster_level.VOLUME_OWNERS, False
+    n1.store.has_leader = False
     cache.nodes.clear()
     await n1.replica.record_and_check_sync_state()
     assert not n1.drbd.write_hold.exists(), "nothing could lift it"

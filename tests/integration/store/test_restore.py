@@ -12,7 +12,6 @@ import pytest
 
 from hasys.config import NodeConfig
 from hasys.conversion.records import replica_record_of
-from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
@@ -188,7 +187,6 @@ def test_damaged_log_and_ownership_tokens_are_archived(config: NodeConfig) -> No
 def test_database_that_first_ran_after_the_backup_does_not_start_on_any_replica(config: NodeConfig) -> None:
     backup = make_backup(config)
     state = store_pb2.Snapshot.FromString(backup.data)
-    next(obj.cluster for obj in state.objects if obj.HasField("cluster")).status.level = ROUTINE_OPERATIONS
     database = state.objects.add().postgresql
     database.metadata.name, database.metadata.group = "new", "web"
     database.status.copies["n2"].history.timeline = 1

@@ -17,7 +17,6 @@ from hasys.api.schema.manifest import load
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.features.protect.workflow.group_change.editor import GroupEditor
 from hasys.features.protect.workflow.service_manifest import render_manifest
-from hasys.model.cluster_level import LARGE_DATA, MIGRATION_LEVEL, STAGED_COPIES
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.service_protection import Prerequisites, ServiceProfile
 from hasys.modules.builtin import builtin_modules, find_shared_part
@@ -229,7 +228,7 @@ def test_failed_preparation_restores_each_server_as_it_was(servers: Servers) -> 
 class VolumeInstall:
     """An installation on a new volume, whose node has the real copy in directories. ``fault`` precedes each step."""
 
-    def __init__(self, servers: Servers, monkeypatch: pytest.MonkeyPatch, directory: Path, level: int) -> None:
+    def __init__(self, servers: Servers, monkeypatch: pytest.MonkeyPatch, directory: Path) -> None:
         self.source, self.volume, self.remedies = directory / "source", directory / "volume", list[str]()
         self.fault: Callable[[str], object] = lambda step: None
         self._servers = servers
@@ -238,7 +237,6 @@ class VolumeInstall:
         (self.source / "rows").write_text("first")
         monkeypatch.setattr(module_volume_setup, "call_step", self._call_step)
         monkeypatch.setattr("hasys.workflows.volumes.create.provision_replicas", AsyncMock())
-        servers.simulation.set_level(level)
         volume = module_volume_setup.PendingVolume(Mock(device="/dev/drbd0"), ["n1", "n2"], "/dev/sdb", "/srv", "")
         self._plan = replace(plan(servers), volume=volume)
 
@@ -250,8 +248,7 @@ class VolumeInstall:
         if name == "commit":
             data_import.commit_copy(self.volume)
             return self.fault("unmount")
-        copy = {"fill": data_import.copy_if_volume_unused, "stage": data_import.stage_copy}
-        return copy.get(name, data_import.stage_part)(self.volume, str(self.source))
+        return data_import.stage_part(self.volume, str(self.source))
 
     def run(self, *, failing: str = "", interrupted: str = "") -> None:
         async def install() -> None:
@@ -269,19 +266,11 @@ class VolumeInstall:
         self._servers.simulation.complete(install())
 
 
-@pytest.mark.parametrize(
-    ("level", "fault"),
-    [
-        (STAGED_COPIES, {"failing": "stage"}),
-        (STAGED_COPIES, {"interrupted": "stage"}),
-        (LARGE_DATA, {"interrupted": "stage_part"}),
-        (LARGE_DATA, {"failing": "commit"}),
-    ],
-)
+@pytest.mark.parametrize("fault", [{"failing": "stage_part"}, {"interrupted": "stage_part"}, {"failing": "commit"}])
 def test_service_is_given_back_until_its_copy_on_a_volume_is_final(
-    servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, level: int, fault: dict[str, str]
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, fault: dict[str, str]
 ) -> None:
-    install = VolumeInstall(servers, monkeypatch, tmp_path, level)
+    install = VolumeInstall(servers, monkeypatch, tmp_path)
     with pytest.raises(Refused if "failing" in fault else asyncio.CancelledError):
         install.run(**fault)
     assert servers.units["n1"] == {"enabled", "active"}
@@ -291,12 +280,11 @@ def test_service_is_given_back_until_its_copy_on_a_volume_is_final(
     assert (install.volume / "rows").read_text() == "written meanwhile"
 
 
-@pytest.mark.parametrize(("level", "step"), [(LARGE_DATA, "commit"), (STAGED_COPIES - 1, "fill")])
 def test_installation_is_completed_once_its_copy_on_a_volume_may_be_final(
-    servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, level: int, step: str
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    install = VolumeInstall(servers, monkeypatch, tmp_path, level)
-    install.run(interrupted=step)
+    install = VolumeInstall(servers, monkeypatch, tmp_path)
+    install.run(interrupted="commit")
     assert (GROUP in servers.objects, (install.volume / "rows").read_text()) == (True, "first")
     assert install.remedies[-1].startswith("hasys module install")
 
@@ -305,14 +293,14 @@ def test_service_never_resumes_in_its_directory_beside_a_final_copy(
     servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     with pytest.raises(Refused, match=pattern("module_install.continue_on_volume")):
-        VolumeInstall(servers, monkeypatch, tmp_path, LARGE_DATA).run(failing="unmount")
+        VolumeInstall(servers, monkeypatch, tmp_path).run(failing="unmount")
     assert not servers.units["n1"]
 
 
 def test_final_copy_does_not_replace_what_a_service_that_was_started_by_hand_has_written(
     servers: Servers, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    install = VolumeInstall(servers, monkeypatch, tmp_path, LARGE_DATA)
+    install = VolumeInstall(servers, monkeypatch, tmp_path)
     with pytest.raises(Refused):
         install.run(failing="unmount")
     servers.units["n1"].add("active")
@@ -548,12 +536,6 @@ def test_upgrade_that_replaces_the_service_stops_the_group_and_keeps_the_users_s
     assert servers.history == ["Stop", "apply", "Start n2"]
     assert Ref("Database", "db", "db-server") not in servers.objects
     assert "db-ip-backup" in servers.objects[Ref("OcfResource", "db", "db-server")].ocf_resource.spec.after
-
-
-def test_module_with_a_kind_that_some_member_lacks_is_refused(servers: Servers) -> None:
-    servers.simulation.set_level(MIGRATION_LEVEL - 1)
-    with pytest.raises(Refused, match=pattern("cluster_level.unsupported", level=MIGRATION_LEVEL)):
-        plan_oracle(servers, builtin_modules()["oracle"])
 
 
 def test_missing_agents_are_found_before_anything_changes(servers: Servers) -> None:

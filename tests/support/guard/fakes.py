@@ -497,10 +497,6 @@ class GuardHarness:
             self.loop.advance(min(0.02, end - self.loop.time))
             self.grant(**groups)
 
-    def set_level(self, level: int) -> None:
-        """Set the feature level that every store supports."""
-        self.guard.state.save_best_effort(replace(self.guard.persistent_state, level=level))
-
     def reports(self, kind: type[Report]) -> list[dict[str, Any]]:
         """Return the reports of one kind that the agent has yet to deliver to the store."""
         return undelivered_reports.to_json(self.guard.persistent_state.reports, kind)

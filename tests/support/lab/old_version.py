@@ -20,14 +20,11 @@ from tests import ROOT
 from tests.support.lab.exclusive_resources import exclusive_resources_of
 from tests.support.lab.instrumented import Cluster, Lab
 
-OLD_COMMIT = os.environ.get("HASYS_OLD", "72836f7e")
+OLD_COMMIT = os.environ.get("HASYS_OLD", "194744553")
 NEW_ENVIRONMENT = Path(sys.prefix)
 """The environment of the version under test."""
 STEP_TIMEOUT_SECONDS = 90.0
 """The timeout of each step. Only a fault should reach it."""
-_NATIVE_MODULES = ("hasys.fastpath._native", "hasys.directories.native._native")
-_LEVEL_MODULES = ("hasys.model.level", "hasys.api.schema.max_supported_cluster_level", "hasys.model.cluster_level")
-"""The names that a module has in different commits. The first name that exists is used."""
 
 
 def install_old_version(commit: str = OLD_COMMIT) -> Path:
@@ -68,9 +65,9 @@ def _install(revision: str, directory: Path, current_lock: bytes) -> None:
         run(*inside, python(environment), "setup.py", "-q", "build_ext", "--inplace", timeout=600)
         if (source / "hasys/locale/ko.po").exists() and not (source / "hasys/locale/ko.mo").exists():
             run(*inside, python(environment), "-m", "tools.messages", "--compile", timeout=600)
-    else:
-        run(*inside, f"VENV={environment}", f"PYTHON={sys.executable}", "APT=", "sh", "tools/setup.sh", timeout=1200)
-    loaded = _evaluate(environment, _module_in(source, _NATIVE_MODULES), "__file__")
+    else:  # Without PYTHON, the commit chooses an interpreter for which its libraries were built.
+        run(*inside, f"VENV={environment}", "PYTHON=", "APT=", "sh", "tools/setup.sh", timeout=1200)
+    loaded = _evaluate(environment, "hasys.directories.native._native", "__file__")
     assert Path(loaded).is_relative_to(source), f"the old environment loads {loaded}"
 
 
@@ -85,11 +82,6 @@ def python(environment: Path) -> str:
 def hasys(environment: Path) -> tuple[str, ...]:
     """Return the command that starts the hasys of an environment."""
     return (python(environment), "-P", "-m", "hasys")
-
-
-def _module_in(source: Path, names: Sequence[str]) -> str:
-    """Return the first of the module names that has a file in a source tree."""
-    return next(name for name in names if any(source.glob(name.replace(".", "/") + ".*")))
 
 
 def _evaluate(environment: Path, module: str, name: str) -> str:
@@ -164,7 +156,7 @@ class UpgradableCluster(Cluster):
     def wait_upgraded(self) -> None:
         """Wait until the cluster has noticed that every member runs the new version."""
         assert {self.version(name, "store") for name in self.members} == {"new"}
-        if int(_evaluate(self.old, _module_in(self.old.with_name("source"), _LEVEL_MODULES), "LEVEL")) < LEVEL:
+        if int(_evaluate(self.old, "hasys.api.schema.max_supported_cluster_level", "LEVEL")) < LEVEL:
             until(
                 lambda: "LevelRaised" in self.event_reasons(), STEP_TIMEOUT_SECONDS, "the event LevelRaised", every=0.5
             )

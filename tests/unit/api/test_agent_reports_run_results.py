@@ -7,8 +7,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.node_steps.replies import MAX_REPLY_BYTES, Answer, too_large
 from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report_mutations
 from hasys.conversion.placement_input import operation_of
-from hasys.model.cluster_level import LARGE_DATA, NODE_REPLIES
-from hasys.store.state_machine import LARGE_REPLY_OPERATIONS, ClusterStateMachine
+from hasys.store.state_machine import LARGE_REPLY_OPERATIONS
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
@@ -60,14 +59,9 @@ def test_result_is_refused_for_foreign_or_not_running_command(
     assert report(log, node, name) == ([f"Operation/{name}: {reason}"], [])
 
 
-def test_reply_is_stored_whole_and_only_from_its_level(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reply_is_stored_whole() -> None:
     log, largest = store_with_operation("Running"), "x" * MAX_REPLY_BYTES
-    for level, reply, expected in (
-        (NODE_REPLIES - 1, "x", ""),
-        (NODE_REPLIES, largest, largest),
-        (NODE_REPLIES, largest + "x", Answer.of_error(too_large()).encode()),
-    ):
-        monkeypatch.setattr(ClusterStateMachine, "cluster_level", level)
+    for reply, expected in ((largest, largest), (largest + "x", Answer.of_error(too_large()).encode())):
         _, (mutation,) = report(log, reply=reply)
         assert mutation.put_status.operation.status.run.reply == expected
 
@@ -88,9 +82,8 @@ def test_old_large_replies_are_dropped_alike_after_a_replay_and_after_a_snapshot
     assert replayed.machine._store.total_bytes == restored.machine._store.total_bytes
 
 
-def test_progress_postpones_the_leaders_limit_and_is_no_result(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_postpones_the_leaders_limit_and_is_no_result() -> None:
     log = store_with_operation("Running", timeout={"seconds": 3600})
-    monkeypatch.setattr(ClusterStateMachine, "cluster_level", LARGE_DATA)
     request = api_pb2.ReportRequest(node="n1", runs=[{"operation": "run-x", "result": {"progress_seconds": 900}}])
     _, (mutation,) = plan_report_mutations(request, Caller(NODE, "n1"), log.machine)
     seen = operation_of(mutation.put_status.operation, 0.0)

@@ -7,7 +7,6 @@ import pytest
 
 from hasys.api.schema.kinds.config_file import KIND
 from hasys.api.server.config_file_edits import with_edited_content
-from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -22,13 +21,10 @@ def test_binary_content_must_be_base64(content: str, is_valid: bool) -> None:
     assert [field for field, _ in KIND.check_spec(file)] == ([] if is_valid else ["spec.content"])
 
 
-def test_binary_edit_is_stored_only_once_every_member_can_read_it() -> None:
+def test_binary_edit_is_stored() -> None:
     objects = {"ConfigFile": pb.Object(config_file=pb.ConfigFile()), "Group": pb.Object(group=pb.Group())}
-    machine: Any = SimpleNamespace(get=lambda ref: objects[ref.kind], cluster_level=ROUTINE_OPERATIONS - 1)
+    machine: Any = SimpleNamespace(get=lambda ref: objects[ref.kind])
     request = api_pb2.SaveFileRequest(content="AA==", encoding=pb.ConfigFileSpec.Base64)
-    with pytest.raises(Refused, match=pattern("cluster_level.unsupported")):
-        with_edited_content(request, machine)
-    machine.cluster_level = ROUTINE_OPERATIONS
     assert with_edited_content(request, machine).config_file.spec.content == "AA=="
 
 

@@ -19,7 +19,6 @@ from hasys.api.server.differences_service import (
     DifferencesService,
 )
 from hasys.api.server.shared_config_differences import SETTLE_SECONDS
-from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -43,12 +42,12 @@ class Leader:
     name = "n1"
     since, has_manual_standby = 0.0, False
 
-    def __init__(self, directory: Path, *, level: int = ROUTINE_OPERATIONS, farm: bool = False) -> None:
+    def __init__(self, directory: Path, *, farm: bool = False) -> None:
         self.log, self.now, self._secret = CommandLog(), 0.0, directory / "lease.secret"
         self._secret.write_text("ab" * 32)
         self.returned_at: dict[str, float] = {}
         cluster = pb.Object()
-        cluster.cluster.metadata.name, cluster.cluster.status.level = "shop", level
+        cluster.cluster.metadata.name = "shop"
         self.log.must_put(cluster, group("web", farm=farm))
         self.log.assign(node="n1", epoch=1)
         self.elect_new_leader()
@@ -142,12 +141,6 @@ async def test_status_from_before_a_difference_was_stored_shows_the_standby_as_u
 
 
 async def test_no_comparison_is_pending_without_a_program(leader: Leader) -> None:
-    assert leader.uncompared() == []
-
-
-async def test_no_comparison_is_pending_among_versions_that_do_not_compare(tmp_path: Path) -> None:
-    leader = Leader(tmp_path, level=ROUTINE_OPERATIONS - 1)
-    leader.add_program()
     assert leader.uncompared() == []
 
 
@@ -245,11 +238,6 @@ async def test_differences_in_a_farm_are_notable(tmp_path: Path) -> None:
     leader = Leader(tmp_path, farm=True)
     await differ(leader)
     assert await leader.rows() == [(KEY, "n2", "Notable")]
-
-
-async def test_nothing_is_stored_until_every_member_supports_it(tmp_path: Path) -> None:
-    with pytest.raises(Refused, match="level 20"):
-        await differ(Leader(tmp_path, level=ROUTINE_OPERATIONS - 1))
 
 
 async def test_node_can_neither_report_for_another_node_nor_accept(leader: Leader) -> None:

@@ -6,7 +6,6 @@ import pytest
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.in_sync_set_updates import PeerReports
-from hasys.model.cluster_level import MIGRATION_LEVEL
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -28,22 +27,21 @@ def test_only_a_report_of_the_peer_to_this_leader_lets_a_new_primary_begin() -> 
     reports.record(report_of("n2"), replace(VIEW, leader_since=10.0))
     reports.record(report_of("n1"), VIEW)
     with pytest.raises(Refused, match=pattern("agent_directory.waiting_for_peer")):
-        reports.check(BEGIN, VIEW, MIGRATION_LEVEL)
+        reports.check(BEGIN, VIEW)
     reports.record(report_of("n2"), VIEW)
-    reports.check(BEGIN, VIEW, MIGRATION_LEVEL)
+    reports.check(BEGIN, VIEW)
 
 
 @pytest.mark.parametrize(
-    ("in_sync_set", "level"),
+    "in_sync_set",
     [
-        (replace(IN_SYNC_SET, members={"n1": IN_SYNC_SET.members["n1"]}), MIGRATION_LEVEL),
-        (replace(IN_SYNC_SET, epoch=BEGIN.epoch), MIGRATION_LEVEL),
-        (IN_SYNC_SET.force_primary("n1"), MIGRATION_LEVEL),
-        (IN_SYNC_SET, MIGRATION_LEVEL - 1),
+        replace(IN_SYNC_SET, members={"n1": IN_SYNC_SET.members["n1"]}),
+        replace(IN_SYNC_SET, epoch=BEGIN.epoch),
+        IN_SYNC_SET.force_primary("n1"),
     ],
-    ids=["peer out of sync", "same epoch", "forced", "older peer"],
+    ids=["peer out of sync", "same epoch", "forced"],
 )
-def test_no_report_is_awaited_that_the_peer_would_not_repeat(in_sync_set, level: int) -> None:
+def test_no_report_is_awaited_that_the_peer_would_not_repeat(in_sync_set) -> None:
     with pytest.raises(Refused):
-        PeerReports().check(BEGIN, VIEW, MIGRATION_LEVEL)
-    PeerReports().check(BEGIN, replace(VIEW, groups={"shop": make_group(in_sync_set)}), level)
+        PeerReports().check(BEGIN, VIEW)
+    PeerReports().check(BEGIN, replace(VIEW, groups={"shop": make_group(in_sync_set)}))

@@ -18,7 +18,6 @@ from hasys.api.server.ttl_changes import add_ttl_change
 from hasys.config import Member, NodeConfig
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, PolicyRecord
-from hasys.model.cluster_level import ONLINE_SETTINGS, POLICY_CHANGES, SURVIVOR, VOLUME_OWNERS
 from hasys.model.detection import Detection
 from hasys.model.errors import Refused
 from hasys.model.timing import PROFILES
@@ -35,9 +34,9 @@ WITNESS, OBSERVER = Member("w", "Witness", ("10.0.0.8",)), Member("o", "Observer
 ARBITER = Mode("arbiter", settings={"arbiter": "/dev/a"})
 
 
-def log_with(record: PolicyRecord, level: int = POLICY_CHANGES) -> CommandLog:
+def log_with(record: PolicyRecord) -> CommandLog:
     log = CommandLog()
-    log.must_put(pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="c"), status=pb.ClusterStatus(level=level))))
+    log.must_put(pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="c"))))
     assert log.apply(cluster_policy.write_record(log.machine, record)).done
     return log
 
@@ -68,13 +67,6 @@ def test_two_nodes_accept_one_voter_at_a_time_and_nothing_else() -> None:
         with pytest.raises(Refused, match=pattern("api.policy_change_in_progress")):
             request()
     assert joining.remove("w", None) == joining.undo() == replace(record, target=ARBITER)
-
-
-def test_change_needs_the_cluster_level() -> None:
-    old = log_with(PolicyRecord(SAFE_MODE), POLICY_CHANGES - 1)
-    with pytest.raises(Refused, match=pattern("cluster_level.unsupported")):
-        planner(old, N1, N2).add(WITNESS)
-    assert planner(log_with(PolicyRecord(MAJORITY_MODE), POLICY_CHANGES - 1), N1, N2, WITNESS).remove("w", None) is None
 
 
 @pytest.mark.parametrize(
@@ -144,16 +136,15 @@ def test_leader_transfers_the_in_sync_set_only_between_the_modes_without_a_polic
     assert transfer(LEASES_MODE, MAJORITY_MODE) == (True, 7)
 
 
-@pytest.mark.parametrize(("level", "owner"), [(VOLUME_OWNERS - 1, ""), (VOLUME_OWNERS, "n1")])
-def test_leader_gives_the_record_of_a_volume_to_its_primary(level: int, owner: str) -> None:
-    log = log_with(PolicyRecord(MAJORITY_MODE), level)
+def test_leader_gives_the_record_of_a_volume_to_its_primary() -> None:
+    log = log_with(PolicyRecord(MAJORITY_MODE))
     log.must_put(group("web", "n1", "n2"), pb.Object(replicated_volume={"metadata": {"name": "v", "group": "web"}}))
     log.assign(node="n1", epoch=1)
     stored = copy_object(log.stored(Ref("Group", "", "web")))
     stored.group.status.copies["v"].primary = "n1"
     assert log.apply(Mutation(put_status=stored)).done
     log.apply(*cluster_policy.transfer_replica_records(log.machine, PolicyRecord(LEASES_MODE, 1, MAJORITY_MODE)))
-    assert log.stored(Ref("Group", "", "web")).group.status.copies["v"].owner == owner
+    assert log.stored(Ref("Group", "", "web")).group.status.copies["v"].owner == "n1"
 
 
 def role_command(standby: str = "follow", *, needs_active: bool = True) -> pb.Object:
@@ -228,7 +219,7 @@ def test_replica_command_blocks_no_recovery() -> None:
 
 
 def test_policy_changes_without_the_peer_only_if_that_is_confirmed_to_be_off() -> None:
-    log = log_with(PolicyRecord(ARBITER), SURVIVOR)
+    log = log_with(PolicyRecord(ARBITER))
     with pytest.raises(Refused, match=pattern("api.policy_needs_two_nodes")):
         planner(log, N1, N2, learners=("n2",)).set_policy(SAFE_MODE)
     peer = pb.Object(node=pb.Node(metadata={"name": "n2"}, status={"fence_confirmed": True}))
@@ -258,7 +249,7 @@ def apply(log: CommandLog, detection: Detection | None = None, profile: str = "d
 
 @pytest.mark.parametrize(("mode", "ttl"), [(ARBITER, 4), (Mode("alone-allowed"), 2)])
 def test_detection_becomes_the_target_and_can_be_taken_back(mode: Mode, ttl: float) -> None:
-    log = log_with(PolicyRecord(mode), ONLINE_SETTINGS)
+    log = log_with(PolicyRecord(mode))
     assert apply(log).target is None
     assert apply(log, Detection(2, 10)).target == replace(mode, ttl=ttl)
     assert apply(log).target == mode
@@ -266,40 +257,34 @@ def test_detection_becomes_the_target_and_can_be_taken_back(mode: Mode, ttl: flo
 
 @pytest.mark.parametrize("mode", [MAJORITY_MODE, SAFE_MODE, Mode("gateway"), replace(ARBITER, ttl=4)])
 def test_no_steps_are_taken_if_none_are_needed(mode: Mode) -> None:
-    assert apply(log_with(PolicyRecord(mode), ONLINE_SETTINGS), Detection(2, 10)) == PolicyRecord(mode)
+    assert apply(log_with(PolicyRecord(mode)), Detection(2, 10)) == PolicyRecord(mode)
 
 
 def test_second_change_is_derived_for_the_target_while_the_cluster_passes_through_safe() -> None:
     record = PolicyRecord(SAFE_MODE, 2, target=replace(ARBITER, ttl=4), origin=ARBITER)
-    assert apply(log_with(record, ONLINE_SETTINGS), Detection(3, 10)).target == replace(ARBITER, ttl=6)
+    assert apply(log_with(record), Detection(3, 10)).target == replace(ARBITER, ttl=6)
 
 
-@pytest.mark.parametrize(
-    ("record", "level", "code"),
-    [
-        (PolicyRecord(ARBITER), ONLINE_SETTINGS - 1, "cluster_level.unsupported"),
-        (PolicyRecord(ARBITER).aim_at(MAJORITY_MODE, "w"), ONLINE_SETTINGS, "detection.member_changing"),
-    ],
-)
-def test_detection_that_cannot_take_effect_is_refused(record: PolicyRecord, level: int, code: str) -> None:
-    log = log_with(record, level)
+def test_detection_that_cannot_take_effect_is_refused() -> None:
+    record = PolicyRecord(ARBITER).aim_at(MAJORITY_MODE, "w")
+    log = log_with(record)
     with pytest.raises(Invalid) as refused:
         apply(log, Detection(2, 10))
-    assert has_message(refused.value.faults[0].message, code)
+    assert has_message(refused.value.faults[0].message, "detection.member_changing")
     assert apply(log, profile="wan") == record
 
 
 def test_manifest_from_before_the_upgrade_does_not_change_the_takeover_time() -> None:
-    log = log_with(PolicyRecord(ARBITER), ONLINE_SETTINGS)
+    log = log_with(PolicyRecord(ARBITER))
     log.must_put(pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="c"), spec=pb.ClusterSpec(profile="wan"))))
     assert apply(log, profile="wan").target is None
 
 
 def test_new_policy_gets_the_ttl_in_effect_whatever_the_request_says() -> None:
-    log = log_with(PolicyRecord(SAFE_MODE), ONLINE_SETTINGS)
+    log = log_with(PolicyRecord(SAFE_MODE))
     apply(log, profile="wan")
     assert planner(log, N1, N2).set_policy(replace(ARBITER, ttl=0.01)).target == replace(ARBITER, ttl=5)
-    log = log_with(PolicyRecord(replace(ARBITER, ttl=3)), ONLINE_SETTINGS)
+    log = log_with(PolicyRecord(replace(ARBITER, ttl=3)))
     assert planner(log, N1, N2).set_policy(Mode("alone-allowed")).target == Mode("alone-allowed", ttl=3)
     assert planner(log, N1, N2).set_policy(SAFE_MODE).target == SAFE_MODE
 

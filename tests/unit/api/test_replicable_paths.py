@@ -2,33 +2,23 @@
 
 import pytest
 
-from hasys.api.schema.kinds.replicated_directory import KIND
 from hasys.api.schema.string_formats import check_directory, check_exclusion
-from hasys.model.cluster_level import FAILOVER_OPTIONS, ROUTINE_OPERATIONS
-from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
-
-
-def required_level(path: str, *exclude: str) -> int:
-    feature = KIND.feature_level(pb.ReplicatedDirectory(spec=pb.ReplicatedDirectorySpec(path=path, exclude=exclude)))
-    return KIND.level if feature is None else feature[1]
 
 
 @pytest.mark.parametrize(
     "path",
     ["/etc/mysql", "/etc/sshguard", "/etc/ssl/shop", "/usr/local/app", "/usr/share/nginx", "/usr/lib/cgi-bin", "/home"],
 )
-def test_safe_system_path_is_accepted_once_every_member_supports_it(path: str) -> None:
+def test_safe_system_path_is_accepted(path: str) -> None:
     assert check_directory(path) == ""
-    assert required_level(path) == ROUTINE_OPERATIONS
 
 
 @pytest.mark.parametrize(
     "path", ["/srv", "/opt/app", "/home/kim", "/root/app", "/var/lib/hasys-manager", "/srv/자료 1"]
 )
-def test_data_path_needs_no_newer_cluster_level(path: str) -> None:
+def test_data_path_is_accepted(path: str) -> None:
     assert check_directory(path) == ""
-    assert required_level(path) == KIND.level
 
 
 @pytest.mark.parametrize(
@@ -58,10 +48,8 @@ def test_unsafe_path_is_refused_with_its_reason(path: str, code: str) -> None:
 
 
 @pytest.mark.parametrize("pattern", ["*.pid", "./*.log", "log/*", "**/cache", "ib_logfile[0-9]"])
-def test_pattern_is_accepted_once_every_member_supports_it(pattern: str) -> None:
+def test_pattern_is_accepted(pattern: str) -> None:
     assert check_exclusion(pattern) == ""
-    assert required_level("/srv", "log", pattern) == ROUTINE_OPERATIONS
-    assert required_level("/srv", "log") == KIND.level
 
 
 @pytest.mark.parametrize(
@@ -79,10 +67,3 @@ def test_pattern_is_accepted_once_every_member_supports_it(pattern: str) -> None
 )
 def test_invalid_exclusion_is_refused_with_its_reason(item: str, code: str) -> None:
     assert has_message(check_exclusion(item), code)
-
-
-def test_write_back_needs_every_member_to_support_it() -> None:
-    spec = pb.ReplicatedDirectorySpec(path="/etc/mysql", write_mode=pb.ReplicatedDirectorySpec.WriteBack)
-    feature = KIND.feature_level(pb.ReplicatedDirectory(spec=spec))
-    assert feature is not None
-    assert feature[1] == FAILOVER_OPTIONS

@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from hasys.api.server.in_sync_set_updates import PeerReports
-from hasys.model.cluster_level import MIGRATION_LEVEL
 from hasys.model.cluster_view import ClusterView, DirectoryReplica
 from hasys.model.errors import Refused
 from hasys.model.timing import PROFILES
@@ -20,7 +19,7 @@ REBOOTED = f"{BOOT}.9"
 def must_wait(view: ClusterView, incarnation: str = REBOOTED) -> bool:
     request = api_pb2.ChangeCopySetRequest(node="n1", group="shop", epoch=1, begin={"life": incarnation})
     try:
-        PeerReports().check(request, view, MIGRATION_LEVEL)
+        PeerReports().check(request, view)
     except Refused as error:
         return has_message(str(error), "agent_directory.waiting_for_choice")
     return False

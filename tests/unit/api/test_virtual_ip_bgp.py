@@ -4,7 +4,6 @@ import pytest
 
 from hasys.api.schema.kinds import virtual_ip
 from hasys.api.schema.virtual_ip_interfaces import interface_on, monitored_interface_on
-from hasys.model import cluster_level
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -28,12 +27,6 @@ def test_only_routable_host_addresses_on_lo_are_accepted(spec: pb.VirtualIPSpec,
 def test_farm_is_refused() -> None:
     farm = pb.Group(spec=pb.GroupSpec(mode=pb.GroupSpec.Farm))
     assert [field for field, _ in virtual_ip.check_bgp(pb.VirtualIPSpec(address="192.0.2.1/32"), farm)] == ["spec.bgp"]
-
-
-def test_older_members_prevent_bgp() -> None:
-    feature = virtual_ip.KIND.feature_level(pb.VirtualIP(spec=pb.VirtualIPSpec(bgp=True, nodes=["n1"])))
-    assert feature is not None
-    assert feature[1] == cluster_level.FAILOVER_OPTIONS
 
 
 def test_address_is_on_lo_and_depends_on_the_sessions_of_its_ip_version() -> None:

@@ -9,7 +9,6 @@ from hasys.api.schema.node_steps.base import (
     parse_command,
 )
 from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.replica_rebuild import RebuildRequest
@@ -22,10 +21,10 @@ from tests.support.store.replica_views import build_views
 
 
 def cluster_objects(
-    *, active: str = "n1", lost: str = "", broken: str = "", primary: str = "Primary", level: int = ROUTINE_OPERATIONS
+    *, active: str = "n1", lost: str = "", broken: str = "", primary: str = "Primary"
 ) -> list[pb.Object]:
     """Return a group ``shop`` with the database ``db`` and two directories, and a group ``disk`` with a volume."""
-    objects = [pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(level=level)))]
+    objects: list[pb.Object] = []
     for name in ("n1", "n2"):
         objects.append(obj := pb.Object())
         obj.node.metadata.name, obj.node.status.state = name, "Lost" if name == lost else "Ready"
@@ -71,7 +70,6 @@ def test_named_or_broken_replicas_are_chosen(broken: str, names: tuple[str, ...]
         (cluster_objects(), "shpo", "n2", "replica_rebuild.no_group"),
         (cluster_objects(), "disk", "n2", "replica_rebuild.volume"),
         (cluster_objects(), "web", "n2", "replica_rebuild.nothing_replicated"),
-        (cluster_objects(level=ROUTINE_OPERATIONS - 1), "shop", "n2", "feature.replica_rebuild"),
     ],
 )
 def test_rebuild_is_refused(objects: list[pb.Object], group: str, node: str, code: str) -> None:

@@ -11,11 +11,9 @@ from hasys.cli.commands.approve import describe
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.features.protect.commands import flow
 from hasys.features.protect.steps.services.packages import Dpkg
-from hasys.features.protect.steps.services.prerequisites import check_accounts, check_prerequisites
+from hasys.features.protect.steps.services.prerequisites import check_prerequisites
 from hasys.features.protect.workflow import protect
-from hasys.features.protect.workflow.procedures import standbys
 from hasys.model.errors import Refused
-from hasys.model.preparation import Needs
 from hasys.model.service_protection import Account, Findings, Fix, Prerequisites
 from hasys.util import dataclass_json
 from hasys.v1 import api_pb2 as api
@@ -79,14 +77,3 @@ def test_refused_proposal_reports_the_fixes_of_each_node(monkeypatch: pytest.Mon
 def test_approver_learns_that_a_client_runs_even_in_a_dry_run() -> None:
     spec = api.TaskSpec(arguments=["protect", "smbd", "--dry-run", "--client=id"])
     assert any(has_message(line, "cli_approve.runs_client") for line in describe(api.Task(spec=spec)))
-
-
-def test_older_node_is_not_told_to_create_a_user_of_a_directory(monkeypatch: pytest.MonkeyPatch) -> None:
-    shop, kim = Account("shop", 110, "shop"), Account("kim", 10001, "staff")
-    monkeypatch.setattr(standbys, "can_prepare", lambda _: False)
-    monkeypatch.setattr(standbys, "check_other_nodes", lambda _, nodes, needed: check_accounts(needed, {}, {}))
-    session, needed = Mock(run=lambda call: call(None)), Prerequisites("n1", "shop.service", users=(shop, kim))
-    findings = standbys.plan_standbys(session, Needs("shop", "n1"), needed, ["n1", "n2"], None, [kim]).findings
-    assert [fix.command.split()[-1] for fix in findings.fixes] == ["shop"]
-    (warning,) = findings.warnings
-    assert has_message(warning, "difference.connect_directory", node="n2")

@@ -13,7 +13,6 @@ from hasys.guard.state_file import PersistentState
 from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.wire import Grant, encode
-from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import ALL_BUCKETS, to_hex
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
@@ -36,9 +35,7 @@ class FarmNode(GuardHarness):
         self, state: PersistentState | None = None, remaining: dict[str, float] | None = None, **options: object
     ) -> None:
         self.farm_filter = FakeFarmFilter()
-        super().__init__(
-            state or PersistentState(level=cluster_level.FARMS), remaining, farm_filter=self.farm_filter, **options
-        )  # type: ignore[arg-type]
+        super().__init__(state or PersistentState(), remaining, farm_filter=self.farm_filter, **options)  # type: ignore[arg-type]
         self.share_seqs = itertools.count(1)
 
     def grant_buckets(self, owned: int, exclusive: int = 0, *other_groups: tuple[str, int, int]) -> None:
@@ -208,15 +205,6 @@ def test_number_of_farms_per_node_is_limited() -> None:
         instances.set_ready(f"web{number}@n1", ready=True)
     with pytest.raises(Refused, match=pattern("lease.too_many_farms", group="more@n1", count=MAX_INSTANCES_PER_NODE)):
         instances.set_ready("more@n1", ready=True)
-
-
-def test_instances_are_not_reported_to_stores_without_farm_support() -> None:
-    node = FarmNode(PersistentState(level=cluster_level.FARMS - 1))
-    node.guard.start()
-    node.grant_buckets(0)
-    node.guard.plan(PLAN)
-    node.guard.set_ready(INSTANCE, 1, ready=True)
-    assert (node.sockets.sent[-1].instances, node.sockets.sent[-1].share_seq) == ((), 0)
 
 
 def test_shared_address_is_refused_without_farm_filter() -> None:

@@ -11,7 +11,6 @@ from hasys.guard.protocol import Plan, StoreEndpoint
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.wire import DISK_FAILURE_PREFIX
-from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from tests.proofs import proves
 from tests.support.guard.fakes import TIMING, GuardHarness
@@ -369,16 +368,11 @@ def test_problem_of_another_process_is_reported_without_disarming_guard(harness:
     assert harness.sockets.sent[-1].health.message == ""
 
 
-def test_disk_failure_flag_is_sent_only_when_all_stores_support_it(harness: GuardHarness) -> None:
-    """A leader of the previous version would reject the whole keep-alive and consider the node lost."""
-    stores = [StoreEndpoint("n1", ("10.0.0.1",), 7413)]
+def test_disk_failure_is_reported(harness: GuardHarness) -> None:
     harness.guard.deps.node_problem = lambda: f"{DISK_FAILURE_PREFIX}No space left on device"
     harness.advance(2.0)
-    assert not harness.sockets.sent[-1].health.disk_failed
-    assert "No space left" in harness.sockets.sent[-1].health.message
-    harness.guard.set_stores(stores, cluster_level.DISK_FAILED)
-    harness.advance(2.0)
     assert harness.sockets.sent[-1].health.disk_failed
+    assert "No space left" in harness.sockets.sent[-1].health.message
 
 
 def test_group_fenced_during_filter_repair_is_not_unblocked_again(harness: GuardHarness) -> None:

@@ -8,7 +8,6 @@ import pytest
 from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState, StoredPlan
-from hasys.model import cluster_level
 from tests.proofs import proves
 from tests.support.guard.fakes import TIMING, GuardHarness
 
@@ -25,7 +24,6 @@ def start_guard(state: PersistentState | None = None, **options: object) -> Guar
     harness = GuardHarness(state or PersistentState(agent=AGENT), **options)  # type: ignore[arg-type]
     harness.resets: list[float] = []  # type: ignore[attr-defined]
     harness.guard.deps.reset_machine = lambda: harness.resets.append(harness.loop.time)  # type: ignore[attr-defined]
-    harness.set_level(cluster_level.GROUPS_IN_USE)
     harness.guard.start()
     return harness
 
@@ -98,8 +96,6 @@ def test_restarted_guard_counts_from_lease_end_of_previous_guard() -> None:
 
 def test_restarted_guard_reports_lingering_groups_before_agent_connects() -> None:
     harness = start_guard()
-    harness.set_level(cluster_level.BASE_LEVEL)
-    harness.guard.set_stores([], cluster_level.GROUPS_IN_USE)
     hold_group(harness)
     harness.machine.unkillable.add(DISK.path)
     restarted = GuardHarness(harness.state_file.saved)

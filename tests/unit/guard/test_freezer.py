@@ -16,7 +16,6 @@ from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
 from hasys.guard.undelivered_reports import FenceReport
 from hasys.lease.frozen_groups import MAX_FROZEN_SECONDS, FreezeScope
 from hasys.lease.holder_actions import Extend
-from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.support.guard.fakes import TIMING, GuardHarness
@@ -28,8 +27,8 @@ LONG = 1000.0
 """An undisputed time that covers every freeze."""
 
 
-def serving(plan: Plan = PLAN, level: int = cluster_level.FREEZING) -> GuardHarness:
-    harness = GuardHarness(PersistentState(agent=AgentProcess(7, 99, "/cg/agent"), level=level), mode="required")
+def serving(plan: Plan = PLAN) -> GuardHarness:
+    harness = GuardHarness(PersistentState(agent=AgentProcess(7, 99, "/cg/agent")), mode="required")
     harness.guard.start()
     harness.grant(web=(1, 7))
     assert harness.guard.plan(plan) == "permitted"
@@ -139,22 +138,21 @@ def test_watchdog_is_petted_until_the_limit_fences_the_group(frozen: GuardHarnes
     assert state_of(frozen) == "fenced"
 
 
-@pytest.mark.parametrize("obstacle", ["older agent", "older member", "shared disk", "cgroup v1", "full disk", "error"])
+@pytest.mark.parametrize("obstacle", ["not planned", "shared disk", "cgroup v1", "full disk", "error"])
 def test_group_that_cannot_be_frozen_is_fenced(obstacle: str) -> None:
     def fail(path: str) -> list[str]:
         raise OSError(errno.EROFS, "Read-only file system")
 
     plans = {
-        "older agent": replace(PLAN, freeze=FreezeScope.NEVER),
+        "not planned": replace(PLAN, freeze=FreezeScope.NEVER),
         "shared disk": replace(PLAN, entries=(IP, APP, MountEntry("/dev/shared", "/srv", "disk"))),
     }
-    harness = serving(plans.get(obstacle, PLAN), cluster_level.FREEZING - (obstacle == "older member"))
+    harness = serving(plans.get(obstacle, PLAN))
     harness.machine.has_freezer, harness.state_file.full = obstacle != "cgroup v1", obstacle == "full disk"
     if obstacle == "error":
         harness.machine.freeze_cgroup = fail
     harness.loop.advance(TIMING.ttl)
     assert state_of(harness) == "fenced"
-    assert (harness.sockets.sent[-1].override_age is None) == (obstacle == "older member")
 
 
 @pytest.mark.parametrize(("stall", "expected"), [(0, "fenced"), (2, "frozen"), (30, "frozen")])

@@ -6,12 +6,11 @@ import pytest
 
 from hasys.guard import ownership_tokens, worker_thread
 from hasys.guard.gateway import load_records
-from hasys.guard.protocol import StandbyGroup, StoreEndpoint
+from hasys.guard.protocol import StandbyGroup
 from hasys.lease.gateway_lease import SILENCE_TTLS
 from hasys.lease.gateway_wire import Echo, GatewayCodec, GroupState, Heartbeat, group_key
 from hasys.lease.sole_owner_records import RecordFile
 from hasys.lease.wire import DatagramRefused
-from hasys.model.cluster_level import TAKEOVER_READINESS
 from hasys.model.errors import Refused
 from hasys.model.gateway_limits import MAX_GROUPS
 from tests.support.guard.fakes import KEY, TIMING
@@ -153,8 +152,6 @@ def test_keepalive_names_a_standby_group_only_while_the_node_is_armed_for_it(pai
         return pair.sockets.sent[-1].health.takeover_groups
 
     pair.guard.takeover.standbys = {"mail": StandbyGroup(5)}
-    assert reported(GroupState.OFFERED) is None, "an older store would reject the keep-alive"
-    pair.guard.set_stores([StoreEndpoint("n1", ("10.0.0.1",), 7413)], TAKEOVER_READINESS)
     assert reported(GroupState.OFFERED) == ("mail",)
     assert reported(GroupState.RECORD) == ()
 

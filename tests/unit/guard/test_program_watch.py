@@ -10,7 +10,6 @@ from hasys.guard.protocol import Plan
 from hasys.guard.service_report import ServiceReport
 from hasys.guard.state_file import PersistentState
 from hasys.lease.wire import Grant, encode
-from hasys.model.cluster_level import STEP_ASIDE
 from tests.support.guard.fakes import KEY, TIMING, GuardHarness
 
 PLAN = Plan("web", 1, 1, (CgroupEntry("/server", "server"), CgroupEntry("/command", "command")))
@@ -29,7 +28,6 @@ def test_only_a_program_that_ends_with_or_after_the_agent_has_crashed(ends_at, i
 
 def test_guard_fences_a_crashed_group_only_if_the_leader_lists_it():
     node, running = GuardHarness(), {"/server"}
-    node.set_level(STEP_ASIDE)
     guard = node.guard
     guard.deps.read_service_report = lambda: ServiceReport(vital=frozenset({"web/server"}))
     guard.start()

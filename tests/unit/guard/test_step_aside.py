@@ -16,7 +16,6 @@ from hasys.guard.worker_thread import WriteRejected
 from hasys.lease.connectivity_probe import NetworkPath
 from hasys.lease.gateway_wire import ACCEPTED, YIELDED, GroupState
 from hasys.lease.wire import Grant, encode
-from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.node_fault import NodeFault
 from hasys.node.recovery import lone_node
 from hasys.observation.explanations import explain_fault
@@ -31,7 +30,6 @@ class BreakablePair(Pair):
 
     def __init__(self):
         super().__init__()
-        self.set_level(STEP_ASIDE)
         self.peer_groups = {"web": ACCEPTED}
         self.disk_errno, self.report, self.is_store_killed = 0, ServiceReport(), False
         deps = self.guard.deps
@@ -65,12 +63,6 @@ def test_full_or_hung_disk_alone_stops_nothing(pair, code):
     pair.disk_errno = code
     assert pair.yielded_after(18) == []
     assert "web" in pair.holder.held_groups()
-
-
-def test_nothing_is_announced_to_an_older_peer(pair):
-    pair.set_level(STEP_ASIDE - 1)
-    pair.disk_errno = errno.EIO
-    assert (pair.yielded_after(8), pair.last_heartbeat.fault) == ([], NodeFault.NONE)
 
 
 @pytest.mark.parametrize(("error", "yielded"), [(WriteRejected, ["web"]), (OSError, [])])
@@ -169,7 +161,6 @@ def test_operator_can_have_the_groups_of_a_lone_node_fenced(pair, tmp_path, monk
 
 def test_node_without_an_agent_fences_only_what_the_leader_can_replace():
     node = GuardHarness()
-    node.set_level(STEP_ASIDE)
     node.guard.start()
     groups = (("web", 1, 1), ("db", 1, 1))
     for group in groups:

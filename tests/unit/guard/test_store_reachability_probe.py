@@ -6,7 +6,6 @@ from hasys.guard.store_reachability_probe import INTERVAL_SECONDS, URGENT_INTERV
 from hasys.lease import connectivity_probe
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest
 from hasys.lease.wire import DatagramRefused
-from hasys.model import cluster_level
 from tests.proofs import proves
 from tests.support.guard.fakes import KEY, GuardHarness
 
@@ -34,7 +33,6 @@ def test_no_probes_are_sent_until_all_stores_support_them(harness: GuardHarness)
 
 
 def test_store_that_answers_only_small_probes_is_reported_lost_for_large(harness: GuardHarness) -> None:
-    harness.set_level(cluster_level.PROBES)
     for _ in range(round(5.0 / INTERVAL_SECONDS)):
         harness.advance(INTERVAL_SECONDS)  # the leader answers, so nothing is urgent
         for requests in harness.sockets.probes.values():
@@ -47,7 +45,6 @@ def test_store_that_answers_only_small_probes_is_reported_lost_for_large(harness
 @pytest.mark.parametrize("rounds", range(1, 7))
 def test_store_back_from_partition_is_not_reported_lost_for_large_packets(harness: GuardHarness, rounds: int) -> None:
     """Such a report would transfer the leadership just when the next machine may fail."""
-    harness.set_level(cluster_level.PROBES)
     for number in range(4 + rounds + 8):
         harness.advance(INTERVAL_SECONDS)
         for store, requests in harness.sockets.probes.items():
@@ -59,7 +56,6 @@ def test_store_back_from_partition_is_not_reported_lost_for_large_packets(harnes
 
 
 def test_lost_store_is_reported_within_half_a_second_when_leader_is_silent(harness: GuardHarness) -> None:
-    harness.set_level(cluster_level.PROBES)
     for _ in range(4):
         harness.advance(INTERVAL_SECONDS)
         for requests in harness.sockets.probes.values():
@@ -73,7 +69,6 @@ def test_lost_store_is_reported_within_half_a_second_when_leader_is_silent(harne
 
 
 def test_removed_store_is_forgotten(harness: GuardHarness) -> None:
-    harness.set_level(cluster_level.PROBES)
     harness.loop.advance(2.0)
     del harness.sockets.probes[W]
     harness.loop.advance(2.0)

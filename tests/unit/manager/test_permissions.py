@@ -1,9 +1,9 @@
 """Tests that the manager derives the same permissions from ``Access`` objects as the cluster does."""
 
-from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.v1 import manager_pb2 as manager_pb
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.manager.cluster_objects import apply_objects, cluster_state
@@ -17,10 +17,10 @@ def test_user_has_only_permissions_of_own_access_object(cluster_state: ClusterSt
     assert cluster_state.rights("park").highest_role == Role.NOBODY
 
 
-def test_every_user_is_viewer_while_cluster_level_predates_access(cluster_state: ClusterState) -> None:
-    old = pb.ClusterStatus(level=KINDS["Access"].level - 1)
-    apply_objects(cluster_state, pb.Cluster(metadata=pb.Metadata(name="c"), status=old))
-    assert (cluster_state.lacks_per_user_permissions, cluster_state.rights("park").global_role) == (True, Role.VIEWER)
+def test_cluster_below_the_oldest_supported_level_is_marked(cluster_state: ClusterState) -> None:
+    assert not cluster_state.is_too_old
+    apply_objects(cluster_state, pb.Cluster(metadata={"name": "c"}, status={"level": BASE_LEVEL - 1}))
+    assert cluster_state.is_too_old
 
 
 def test_events_without_group_need_global_access_except_node_events(cluster_state: ClusterState) -> None:

@@ -10,7 +10,6 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.config import NodeConfig
-from hasys.model import cluster_level
 from hasys.node.standalone import generation, mode
 from hasys.resources.ocf_promotable.divergence import DivergedData
 from hasys.store.backup_restore import list_groups
@@ -33,14 +32,14 @@ def log(config: NodeConfig) -> Iterator[LogDirectory]:
         yield directory
 
 
-def write_log(config: NodeConfig, log: LogDirectory, level: int = cluster_level.SURVIVOR) -> None:
+def write_log(config: NodeConfig, log: LogDirectory) -> None:
     machine, members = build_machine(ON_N2), Membership(config.members)
     command = build_object_sync_command(config, machine)
     assert command is not None
     machine.apply(21, command.SerializeToString())
     state = store_pb2.Snapshot.FromString(machine.snapshot())
     status = next(obj.cluster.status for obj in state.objects if obj.HasField("cluster"))
-    status.level, status.home = level, ""
+    status.home = ""
     state.objects.add(replicated_directory={"metadata": {"name": "files", "group": "web"}})
     snapshot = pack_snapshot(members, state.SerializeToString())
     generations.schedule_generation(log, members, histories_pb2.History(index=21, term=1, snapshot=snapshot))
@@ -84,11 +83,8 @@ def test_remote_site_takes_over(config: NodeConfig, log: LogDirectory) -> None:
     assert start_store(config, log) == (1, ["n1"])
 
 
-def test_missing_log_or_old_level_leaves_the_decision_to_the_recovery(config: NodeConfig, log: LogDirectory) -> None:
+def test_missing_log_leaves_the_decision_to_the_recovery(config: NodeConfig, log: LogDirectory) -> None:
     assert not generation.schedule(config, ["web"])
-    write_log(config, log, cluster_level.SURVIVOR - 1)
-    assert not generation.schedule(config, ["web"])
-    assert start_store(config, log) == (0, ["n1", "n2"])
 
 
 def test_redis_is_quarantined_before_it_follows_another_primary(

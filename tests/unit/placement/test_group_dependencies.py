@@ -51,7 +51,7 @@ def test_farm_instances_wait_for_dependency_but_relay_does_not() -> None:
     )
     instance = replace(starting, owner="web", candidates=(Candidate("n1"),))
     relay = replace(make_group("web", "n1", needs=("db",)), farm=True, candidates=(Candidate("n1"),))
-    after = decide_for(relay, instance, stopped_group("db"), farms=True).groups
+    after = decide_for(relay, instance, stopped_group("db")).groups
     assert after["web@n1"].waits == "db"
     assert after["web"].waits == ""
 

@@ -82,11 +82,6 @@ def test_second_switchover_does_not_take_destination_from_first() -> None:
     assert sites.record.destination == "dr1"
 
 
-def test_switchover_is_refused_immediately_during_rolling_upgrade(database: TwoSites) -> None:
-    decision = decide(replace(database.view(TO_DR1), prepares_moves=False), NOW)
-    assert decision.operations["op"].state is OperationState.FAILED
-
-
 def test_dry_run_predicts_move(database: TwoSites) -> None:
     _, predictions = what_if.predict_operation(TO_DR1, database.view())
     assert predictions["db"].node == "dr1"

@@ -6,8 +6,6 @@ import struct
 
 import pytest
 
-from hasys.api.schema.kinds import virtual_ip
-from hasys.model.cluster_level import FAILOVER_OPTIONS
 from hasys.model.icmp import checksum
 from hasys.reconciler.connection_sync import receiver, scanner, wire
 from hasys.reconciler.connection_sync.receiver import FINAL_LIST_SECONDS, ReceivedLists
@@ -16,17 +14,9 @@ from hasys.reconciler.connection_sync.sender import ListDiffer
 from hasys.reconciler.connection_sync.wire import Frame, Operation
 from hasys.resources.virtual_ip import tickle
 from hasys.resources.virtual_ip.connections import pack_address
-from hasys.v1 import objects_pb2 as pb
 
 VIP = "192.0.2.100"
 A, B, C = (struct.pack("!HH", 80, port) + pack_address("192.0.2.7") for port in (1, 2, 3))
-
-
-def test_only_disabling_needs_every_member_to_support_it() -> None:
-    assert virtual_ip.KIND.feature_level(pb.VirtualIP()) is None
-    feature = virtual_ip.KIND.feature_level(pb.VirtualIP(spec=pb.VirtualIPSpec(disable_tickle_acks=True)))
-    assert feature is not None
-    assert feature[1] == FAILOVER_OPTIONS
 
 
 def test_closed_connection_stays_listed_for_a_while() -> None:

@@ -43,7 +43,6 @@ async def test_operation_fails_and_agent_continues_when_records_cannot_be_writte
         stub.other,
         stub.other,
         get_fencings=tuple,
-        get_level=int,
     )
     await executor.run(operations())
     assert [(result.outcome, result.exited) for result in results] == [

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from hasys.directories.control_protocol import Role, State
-from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.sites import find_async_nodes
 from hasys.v1 import objects_pb2 as pb
@@ -34,7 +33,7 @@ def test_d9_nfs_exported_directory_gets_stable_inode_numbers_from_next_start(
     path: str, protocol: pb.ShareSpec.Protocol, exported: bool
 ) -> None:
     share = pb.Share(spec=pb.ShareSpec(path=path, protocol=protocol))
-    cache: Any = SimpleNamespace(groups={}, nodes={}, level=1, resources=lambda _group: {"share": share})
+    cache: Any = SimpleNamespace(groups={}, nodes={}, resources=lambda _group: {"share": share})
     directory = pb.ReplicatedDirectory(
         metadata=pb.Metadata(name="data"), spec=pb.ReplicatedDirectorySpec(path="/srv/files")
     )
@@ -49,12 +48,12 @@ def test_d9_nfs_exported_directory_gets_stable_inode_numbers_from_next_start(
     )
 
 
-def two_sites(level: int = 14, **takeover: Any) -> Any:
+def two_sites(**takeover: Any) -> Any:
     """Return a cache with n1 and n2 at one site and dr1 at another."""
     sites = {"n1": "", "n2": "", "dr1": "busan"}
     nodes = {name: pb.Node(spec=pb.NodeSpec(site=site)) for name, site in sites.items()}
     group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name=name, **takeover) for name in sites]))
-    return SimpleNamespace(groups={"shop": group}, nodes=nodes, level=level, stale=False)
+    return SimpleNamespace(groups={"shop": group}, nodes=nodes, stale=False)
 
 
 @proves("A25")
@@ -62,7 +61,6 @@ def test_a25_remote_replica_is_asynchronous_unless_takeover_is_automatic() -> No
     assert find_async_nodes("n1", two_sites(), "shop") == {"dr1"}
     assert find_async_nodes("dr1", two_sites(), "shop") == {"n1", "n2"}
     assert find_async_nodes("n1", two_sites(takeover=pb.GroupNode.Auto), "shop") == set()
-    assert find_async_nodes("n1", two_sites(level=13), "shop") == set(), "an older worker does not know rounds"
 
 
 @proves("A25")
@@ -109,14 +107,8 @@ def test_replica_refuses_the_last_primary_if_that_may_be_a_survivor(facts: set[s
     assert message_conversion.can_be_primary("n2", "n1", cache, "shop") == is_accepted
 
 
-@pytest.mark.parametrize(("level", "announces"), [(ROUTINE_OPERATIONS - 1, False), (ROUTINE_OPERATIONS, True)])
-def test_primary_announces_its_exclusions_once_every_member_understands_them(level: int, announces: bool) -> None:
-    cache: Any = SimpleNamespace(groups={}, nodes={}, level=level)
-    assert message_conversion.build_worker_settings(LOCAL_NODE, cache, "shop", []).announces_exclusions is announces
-
-
 def test_changed_exclusions_are_reported_as_waiting_for_the_next_start() -> None:
-    cache: Any = SimpleNamespace(groups={}, nodes={}, level=1, resources=lambda _group: {})
+    cache: Any = SimpleNamespace(groups={}, nodes={}, resources=lambda _group: {})
     spec = pb.ReplicatedDirectorySpec(path="/srv/files", exclude=["*.pid", "log"])
     directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data"), spec=spec)
     settings = message_conversion.build_worker_settings(LOCAL_NODE, cache, "shop", [directory])
@@ -132,7 +124,7 @@ def test_changed_exclusions_are_reported_as_waiting_for_the_next_start() -> None
 @pytest.mark.parametrize("protocol", [pb.ShareSpec.SMB, pb.ShareSpec.NFS])
 def test_write_back_applies_from_the_next_start_and_never_to_an_nfs_export(protocol: pb.ShareSpec.Protocol) -> None:
     share, is_nfs = pb.Share(spec=pb.ShareSpec(path="/srv/files", protocol=protocol)), protocol == pb.ShareSpec.NFS
-    cache: Any = SimpleNamespace(groups={}, nodes={}, level=1, resources=lambda _group: {"share": share})
+    cache: Any = SimpleNamespace(groups={}, nodes={}, resources=lambda _group: {"share": share})
     spec = pb.ReplicatedDirectorySpec(path="/srv/files", write_mode=pb.ReplicatedDirectorySpec.WriteBack)
     directories = [pb.ReplicatedDirectory(metadata=pb.Metadata(name="data"), spec=spec)]
     settings = message_conversion.build_worker_settings(LOCAL_NODE, cache, "shop", directories)

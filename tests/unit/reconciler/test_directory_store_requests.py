@@ -15,7 +15,6 @@ from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import PersistentState, StateFile
-from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.in_sync_set import SUPERSEDE_GENERATION_STEP, Begin, CopySet, Drop, ReplicaMetadata, Report
 from hasys.reconciler.replicas.directory.handover_markers import HandoverMarkers
@@ -36,7 +35,7 @@ class HandlerHarness:
         self.has_leader, self.assigned_node, self.record, self.requests = True, "n2", DELEGATED_SET, []
         self.arbiter_result, self.arbiter_writes = True, []
         local = SimpleNamespace(node="n1", is_two_node=True, can_take_over=False, data_dir=data_dir, run_dir=data_dir)
-        cache = SimpleNamespace(groups=self, level=STEP_ASIDE, cluster_generation=0)
+        cache = SimpleNamespace(groups=self, cluster_generation=0)
         self.context = SimpleNamespace(
             local=local,
             cache=cache,

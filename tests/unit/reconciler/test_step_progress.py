@@ -10,7 +10,6 @@ import pytest
 
 from hasys.api.schema.node_steps import group_steps, volume_steps
 from hasys.api.schema.node_steps.base import PROGRESS_FILE_VARIABLE, StepCall
-from hasys.model.cluster_level import LARGE_DATA
 from hasys.model.drill_options import DrillOptions
 from hasys.model.errors import Refused
 from hasys.node.step_runner import note_progress
@@ -38,12 +37,12 @@ async def stall(*_: object) -> pb.DrillReport:
 class RelayingCluster:
     """A client whose operation runs in an agent's executor, and changes with each report."""
 
-    def __init__(self, directory: Path, level: int, is_internal: bool) -> None:
+    def __init__(self, directory: Path, is_internal: bool) -> None:
         self._reports, self._is_internal = asyncio.Queue[AgentReport](), is_internal
         self._executor = CommandExecutor(
             "n1", Cgroup(directory), RuntimeRecords(directory), Mock(ensure_file=lambda *_: directory / "output"),
             self._report, Mock(pid_of=lambda _: 0), AsyncMock(return_value=stall), stall, get_fencings=tuple,
-            get_level=lambda: level, get_drill_progress=lambda: min(int(virtual_time.now()), HANGS_AT),
+            get_drill_progress=lambda: min(int(virtual_time.now()), HANGS_AT),
         )  # fmt: skip
 
     async def _report(self, report: AgentReport) -> list[str]:
@@ -68,17 +67,11 @@ class RelayingCluster:
 
 
 @pytest.mark.parametrize(
-    ("sign", "level", "is_internal", "ends_at"),
-    [
-        ("disk", LARGE_DATA, True, 8700),
-        ("note", LARGE_DATA, True, 8700),
-        ("none", LARGE_DATA, True, 3600),
-        ("disk", LARGE_DATA - 1, True, 3600),
-        ("disk", LARGE_DATA, False, 3600),
-    ],
+    ("sign", "is_internal", "ends_at"),
+    [("disk", True, 8700), ("note", True, 8700), ("none", True, 3600), ("disk", False, 3600)],
 )
 def test_step_is_killed_an_hour_after_its_last_report_of_progress(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sign: str, level: int, is_internal: bool, ends_at: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sign: str, is_internal: bool, ends_at: int
 ) -> None:
     async def probe(_: DiskProbe) -> str:
         return "working" if sign == "disk" and virtual_time.now() < HANGS_AT else ""
@@ -93,7 +86,7 @@ def test_step_is_killed_an_hour_after_its_last_report_of_progress(
         return script_runner.ScriptResult(None, 3600)
 
     async def call() -> float:
-        cluster = RelayingCluster(tmp_path, level, is_internal)
+        cluster = RelayingCluster(tmp_path, is_internal)
         with pytest.raises(CallFailed, match=pattern("application.script_timeout")):
             await call_step(cluster, "n1", volume_steps.first("{}"))  # type: ignore[arg-type]
         return virtual_time.now()
@@ -108,6 +101,6 @@ def test_step_is_killed_an_hour_after_its_last_report_of_progress(
     "drill", [group_steps.drill(["db"], True), group_steps.inspect_in_drill(["db"], DrillOptions(600, True))]
 )
 def test_command_waits_for_a_drill_whose_restore_makes_progress(tmp_path: Path, drill: StepCall[None]) -> None:
-    cluster = RelayingCluster(tmp_path, LARGE_DATA, is_internal=False)
+    cluster = RelayingCluster(tmp_path, is_internal=False)
     with pytest.raises(CallFailed, match="stalled"):
         virtual_time.run(call_step(cluster, "n1", drill, timeout=600))  # type: ignore[arg-type]

@@ -20,7 +20,6 @@ from hasys.linux.disks import reservation
 from hasys.linux.disks.device import Disk
 from hasys.linux.disks.luns import sibling_volumes_command
 from hasys.linux.disks.scsi import ScsiPath
-from hasys.model.cluster_level import DISK_RESERVATIONS
 from hasys.model.errors import Refused
 from hasys.node.creation.arbiter_setting import ArbiterOptions, prepare_arbiter
 from hasys.node.doctor import arbiter as doctor_arbiter
@@ -426,17 +425,15 @@ async def test_resource_that_the_cache_lacks_is_not_taken_for_deleted(node: Node
 
 
 @pytest.mark.parametrize(
-    ("stored", "level", "expected"),
+    ("stored", "expected"),
     [
-        (None, DISK_RESERVATIONS, {"reservation": AUTO}),
-        (None, DISK_RESERVATIONS - 1, {}),
-        ({}, DISK_RESERVATIONS, {}),
-        ({"reservation": DISABLED}, DISK_RESERVATIONS, {"reservation": DISABLED}),
-        ({"reservation": AUTO}, DISK_RESERVATIONS, {"reservation": AUTO}),
+        (None, {"reservation": AUTO}),
+        ({}, {}),
+        ({"reservation": DISABLED}, {"reservation": DISABLED}),
+        ({"reservation": AUTO}, {"reservation": AUTO}),
     ],
 )
-def test_only_a_new_disk_is_reserved_by_default(stored: Any, level: int, expected: Any) -> None:
+def test_only_a_new_disk_is_reserved_by_default(stored: Any, expected: Any) -> None:
     disk = pb.SharedDisk(spec=pb.SharedDiskSpec())
-    KIND.complete_spec(disk, None if stored is None else pb.SharedDisk(spec=stored), level)
+    KIND.complete_spec(disk, None if stored is None else pb.SharedDisk(spec=stored))
     assert disk == pb.SharedDisk(spec=expected)
-    assert (KIND.feature_level(disk) is not None) == bool(expected)

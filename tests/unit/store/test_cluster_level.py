@@ -24,11 +24,14 @@ from tests.support.store.controller_harness import MEMBERS, config
 pytestmark = proves("row-26")
 
 BASE_KINDS = {
-    "Application", "Cluster", "Command", "Database", "Delay", "Event", "Group", "Monitor", "Node", "Operation",
-    "SharedDisk", "SystemdUnit", "VirtualIP",
+    "Access", "Application", "Cluster", "Command", "ConfigFile", "Database", "Delay", "DnsName", "Event", "Fencing",
+    "Group", "LoadBalancer", "Manager", "Monitor", "NetbiosName", "Node", "OcfResource", "Operation", "Pooler",
+    "PostgreSQL", "ReplicatedDirectory", "ReplicatedVolume", "ScheduledJobs", "Share", "SharedDisk", "SystemdUnit",
+    "VirtualIP",
 }  # fmt: skip
 BASE_OPERATIONS = {
-    "Drain", "Failover", "FenceConfirm", "Pause", "Resolve", "Resume", "Retry", "Run", "Switchover", "Undrain",
+    "Cancel", "Drain", "EndMaintenance", "Failover", "Fence", "FenceConfirm", "Pause", "Resolve", "Restart",
+    "RestartProcess", "Resume", "Retry", "Run", "Start", "StartMaintenance", "Stop", "Switchover", "Undrain",
     "Unspecified",
 }  # fmt: skip
 OPERATIONS = pb.OperationSpec.Type.DESCRIPTOR.values_by_name
@@ -37,9 +40,17 @@ ALL_UPGRADED = {member.name: max_supported_cluster_level.LEVEL for member in MEM
 
 @pytest.fixture
 def log() -> CommandLog:
-    """Return the store of a cluster that an older version created."""
+    """Return the store of a cluster that the oldest supported release created."""
     store = CommandLog()
-    store.must_put(wrap(pb.Cluster(metadata=pb.Metadata(name="demo"), spec=pb.ClusterSpec(profile="default"))))
+    store.must_put(
+        wrap(
+            pb.Cluster(
+                metadata=pb.Metadata(name="demo"),
+                spec={"profile": "default"},
+                status={"level": cluster_level.BASE_LEVEL},
+            )
+        )
+    )
     return store
 
 
@@ -52,49 +63,18 @@ def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Me
     return store_pb2.Outcome.FromString(log.machine.apply(log.index, command.SerializeToString())).done
 
 
-def test_only_original_kinds_and_operations_have_base_level() -> None:
+def test_only_kinds_and_operations_of_the_oldest_release_have_base_level() -> None:
     """Anything added later needs a higher level. hasys/model/cluster_level.py explains how to add one."""
     assert {kind for kind in KINDS if KINDS[kind].level == cluster_level.BASE_LEVEL} == BASE_KINDS, (
         "it needs a level of its own"
     )
-    assert {
-        t for t in OPERATIONS if cluster_level.required_level_for_operation(t) == cluster_level.BASE_LEVEL
-    } == BASE_OPERATIONS
+    assert set(OPERATIONS) == BASE_OPERATIONS, "the leader must refuse it below a level of its own"
 
 
-MAINTENANCE = ("StartMaintenance", "EndMaintenance")
-
-
-def test_each_new_feature_has_its_own_level() -> None:
-    """Builds of every earlier level are in use, so a new feature cannot join an existing level.
-
-    Levels up to 3 cover several features each. Start shares its level with Stop, Manager with Access, ConfigFile and
-    Share with ReplicatedDirectory, LoadBalancer with farms, Cancel with the operations that it cancels, and DnsName
-    with site switchover. The operations of maintenance mode belong to the level of routine operations, and Pooler to
-    that of PostgreSQL operations. From level 28 on, the features of one release share a level.
-    """
-    feature_levels = [
-        number
-        for name, number in vars(cluster_level).items()
-        if type(number) is int and name not in ("HIGHEST_FEATURE_LEVEL", "BASE_LEVEL")
-    ]
-    sharing_kinds = {
-        "Manager",
-        "ConfigFile",
-        "Share",
-        "LoadBalancer",
-        "DnsName",
-        "Pooler",
-        "OcfResource",
-        "ScheduledJobs",
-    }
-    needed = [
-        *(KINDS[kind].level for kind in {*KINDS} - sharing_kinds),
-        *map(cluster_level.required_level_for_operation, {*OPERATIONS} - {"Start", "Cancel", "Restart", *MAINTENANCE}),
-        *(number for number in feature_levels if number < 28),
-        *{number for number in feature_levels if number >= 28},
-    ]
-    assert sorted(number for number in needed if number > 3) == list(range(4, max_supported_cluster_level.LEVEL + 1)), (
+def test_no_level_is_skipped() -> None:
+    needed = {number for number in vars(cluster_level).values() if type(number) is int}
+    needed |= {kind.level for kind in KINDS.values()}
+    assert sorted(needed) == list(range(cluster_level.BASE_LEVEL, max_supported_cluster_level.LEVEL + 1)), (
         "use the next free level; a feature that is not a kind also raises HIGHEST_FEATURE_LEVEL"
     )
 
@@ -146,9 +126,19 @@ def test_new_cluster_starts_at_lowest_level_of_reachable_members() -> None:
         assert machine.cluster_level == expected
 
 
-def test_state_machine_rule_applies_only_from_its_level(log: CommandLog) -> None:
-    """A member of the previous version would not enforce the rule, and its state would diverge."""
-    log.must_put(group())
+@pytest.mark.parametrize("stored", [0, cluster_level.BASE_LEVEL - 1])
+def test_level_of_an_old_release_rises_although_members_are_absent(stored: int) -> None:
+    """Otherwise a member could be downgraded to a release that cannot read what this one has written."""
+    log = CommandLog()
+    log.must_put(wrap(pb.Cluster(metadata={"name": "demo"}, status={"level": stored})))
+    assert log.machine.cluster_level == cluster_level.BASE_LEVEL
+    assert try_raise_level(log, {"n1": max_supported_cluster_level.LEVEL})
+    assert log.machine.list("Cluster")[0].cluster.status.level == cluster_level.BASE_LEVEL
+
+
+def test_old_log_replays_under_the_rules_of_its_level() -> None:
+    log = CommandLog()
+    log.must_put(wrap(pb.Cluster(metadata={"name": "demo"})), group())
     log.must_put(*(delay(f"d{number}") for number in range(transaction.MAX_GROUP_MEMBERS + 1)))
     assert try_raise_level(log, ALL_UPGRADED)
     assert log.put(delay("one-more")).code == "TooLarge"

@@ -12,7 +12,6 @@ from hasys.config import Member
 from hasys.lease.last_node import ABSENCE_SECONDS
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, PolicyRecord
-from hasys.model.cluster_level import LAST_NODE
 from hasys.model.errors import Refused
 from hasys.store import cluster_policy, last_node
 from hasys.store.interfaces import EngineStatus
@@ -49,7 +48,7 @@ class Leader:
         self.planner = LastNodePlanner(self.log.machine, cast(Any, self), cast(Any, self), self.now)
 
     def configure(self, spec: pb.ClusterSpec) -> None:
-        self.log.must_put(pb.Object(cluster=pb.Cluster(metadata={"name": "c"}, spec=spec, status={"level": LAST_NODE})))
+        self.log.must_put(pb.Object(cluster=pb.Cluster(metadata={"name": "c"}, spec=spec)))
 
     def learners(self) -> set[str]:
         return self.joining

@@ -65,17 +65,17 @@ def test_group_of_the_survivor_keeps_its_epoch_and_one_that_was_leaving_is_carri
     assert (leaving.node, leaving.epoch, leaving.carried) == ("n1", 6, 4)
 
 
-@pytest.mark.parametrize(("level", "was_drained", "count"), [(31, False, 1), (31, True, 0), (30, False, 0)])
-def test_new_machine_is_drained_before_it_joins(config: NodeConfig, level: int, was_drained: bool, count: int) -> None:
+@pytest.mark.parametrize(("was_drained", "count"), [(False, 1), (True, 0)])
+def test_new_machine_is_drained_before_it_joins(config: NodeConfig, was_drained: bool, count: int) -> None:
     machine = build_machine(ON_N2)
     state = store_pb2.Snapshot.FromString(machine.snapshot())
-    state.objects.add(cluster={"metadata": {"name": config.cluster}, "status": {"level": level}})
+    state.objects.add(cluster={"metadata": {"name": config.cluster}})
     state.objects.add(node={"metadata": {"name": "n2"}, "spec": {"drained": was_drained}})
     for address in ("192.0.2.51", "192.0.2.15"):  # The first one was mistyped.
         machine.restore(state.index, state.SerializeToString())
         request = Replacement(replace(config.member("n2"), addresses=(address,)), 1)
         state = peer_replacement.build_state(machine, config, request)
-    assert any(obj.node.spec.drained for obj in state.objects) == (level == 31)
+    assert any(obj.node.spec.drained for obj in state.objects)
     remedies = [record.remedy for obj in state.objects for record in obj.cluster.status.unfinished_commands]
     assert remedies == ["hasys member replace n2 n2 --address 192.0.2.15"] * count
 

@@ -42,13 +42,6 @@ def test_move_to_original_site_prefers_complete_replica_to_preferred_node() -> N
     assert sites.record.copies["pg"].given_up == 0
 
 
-def test_move_is_refused_while_older_version_would_choose_by_priority() -> None:
-    view = replace(after_disaster().view(), prepares_moves=False)
-    assert list(list_blockers("", view, groups_run=True, prepared=True)) == [
-        "db: n1: pg: " + english("placement.only_replicas_in_sync", primary="dr1", standby="n2")
-    ]
-
-
 def test_group_stopped_by_operator_keeps_its_complete_replicas() -> None:
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_database("n2", dr1="Following")

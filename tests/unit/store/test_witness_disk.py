@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.errors import Unavailable
 from hasys.store import witness_disk
 from hasys.v1 import monitors_pb2 as mpb
@@ -18,7 +17,7 @@ class Cluster:
     """The leader and the witness's state machine."""
 
     def __init__(self):
-        self.cluster_level, self.events, self.reported, self.has_leader = STEP_ASIDE, [], [], True
+        self.events, self.reported, self.has_leader = [], [], True
         self.restart_witness()
 
     def restart_witness(self):
@@ -55,10 +54,8 @@ async def test_one_warning_lasts_across_a_restart_until_there_is_enough_space(cl
     assert cluster.events[-1].message == "the problem that w reported as DiskSpaceLow is resolved"
 
 
-async def test_warning_waits_for_a_leader_that_understands_it(cluster):
-    cluster.cluster_level -= 1
-    assert await cluster.reasons_after(5) == []
-    cluster.cluster_level, cluster.has_leader = STEP_ASIDE, False
+async def test_warning_waits_for_a_leader(cluster):
+    cluster.has_leader = False
     with pytest.raises(Unavailable):
         await cluster.reasons_after(5)
     cluster.has_leader = True

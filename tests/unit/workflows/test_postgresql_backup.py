@@ -8,7 +8,6 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.kinds.postgresql import KIND
 from hasys.api.schema.node_steps import postgresql_steps
 from hasys.api.schema.node_steps.base import StepCall
-from hasys.model.cluster_level import POSTGRESQL_COPIES
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import backup as postgresql_backup
@@ -82,5 +81,5 @@ def test_the_copy_of_another_tool_must_choose(simulation, previous, code) -> Non
 
 def test_the_manifest_of_production_leaves_a_copy_read_only() -> None:
     applied = resource(WRITER)
-    KIND.complete_spec(applied, resource(READER), POSTGRESQL_COPIES)
+    KIND.complete_spec(applied, resource(READER))
     assert applied.spec.backup.read_only

@@ -7,7 +7,6 @@ import pytest
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.node_steps.base import StepCall
-from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.errors import Refused
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.v1 import api_pb2 as api
@@ -24,13 +23,13 @@ from tests.support.workflows.manifests import group_manifest, manifest
 COMPLETE = RecoveryResult("full", "1", 3, "0/3000060")
 
 
-def database(*, has_backups: bool = True, level: int = POSTGRESQL_OPERATIONS) -> Database:
+def database(*, has_backups: bool = True) -> Database:
     """Return a database whose primary is on n2, and whose synchronous standby is on n3."""
     group = pb.Group(metadata=pb.Metadata(name="db"))
     group.spec.nodes.extend(pb.GroupNode(name=name) for name in ("n1", "n2", "n3"))
     group.status.copies["pg"].CopyFrom(pb.Copies(system="1", primary="n2", partner="n3"))
     spec = pb.PostgreSQLSpec(backup=pb.PostgreSQLBackup(stanza="db") if has_backups else None)
-    return Database(group, pb.PostgreSQL(metadata=pb.Metadata(name="pg", group="db"), spec=spec), level)
+    return Database(group, pb.PostgreSQL(metadata=pb.Metadata(name="pg", group="db"), spec=spec))
 
 
 @pytest.mark.parametrize(
@@ -56,10 +55,9 @@ def test_an_unsuitable_node_is_refused(reachable: str, requested: str, code: str
     assert has_message(str(raised.value), code)
 
 
-@pytest.mark.parametrize("unfit", [database(has_backups=False), database(level=POSTGRESQL_OPERATIONS - 1)])
-def test_a_restore_needs_a_repository_and_upgraded_members(unfit: Database) -> None:
+def test_a_restore_needs_a_repository() -> None:
     with pytest.raises(Refused):
-        choose_node(unfit, {"n2"}, "", accept_loss=False)
+        choose_node(database(has_backups=False), {"n2"}, "", accept_loss=False)
 
 
 class Servers:

@@ -3,21 +3,20 @@
 import pytest
 
 from hasys.api.schema.node_steps import postgresql_steps
-from hasys.model.cluster_level import POSTGRESQL_REPAIR
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import CallFailed
 from hasys.workflows.postgresql import settings
 from hasys.workflows.postgresql.lookup import Database
-from tests.support.messages import has_message, pattern
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 
 
-def servers(level=POSTGRESQL_REPAIR, **states):
+def servers(**states):
     view = api.DatabaseView(replicas=[{"node": node, "state": state} for node, state in states.items()])
-    return settings.Servers(None, Database(pb.Group(), pb.PostgreSQL(), level), view)
+    return settings.Servers(None, Database(pb.Group(), pb.PostgreSQL()), view)
 
 
 @pytest.fixture
@@ -46,8 +45,3 @@ async def test_without_a_primary_every_reachable_node_is_changed(repaired):
 async def test_a_broken_standby_gets_its_own_value(repaired):
     await settings.change_settings(servers(n1="Primary", n2="Broken"), {"jit": "off"}, "n2", print)
     assert repaired == ["n2"]
-
-
-async def test_older_members_are_not_asked(repaired):
-    with pytest.raises(Refused, match=pattern("postgresql_settings.no_primary")):
-        await settings.change_settings(servers(POSTGRESQL_REPAIR - 1, n1="Broken"), {"jit": None}, "", print)

@@ -5,7 +5,6 @@ import { Link } from 'wouter'
 import { rpc } from '../api/client'
 import { Differences, type DifferenceView, type GroupView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
-import { useCanPrepare } from '../state/clusterLevel'
 import { usePermissions } from '../state/permissions'
 import type { Cluster } from '../state/snapshot'
 import { addPartsPath } from '../state/url'
@@ -48,10 +47,7 @@ export function DifferencesPanel({ cluster, view, allowed }: DifferencesPanelPro
   const [isFixing, setFixing] = useState(false)
   // A task needs a role in the whole cluster.
   const { operate } = usePermissions(cluster.id)
-  const canFix = useCanPrepare(
-    cluster.id,
-    operate && Boolean(view.active && data?.differences.some(isFixable)),
-  )
+  const canFix = operate && Boolean(view.active && data?.differences.some(isFixable))
   if (!error && !data?.compared && !data?.differences.length) return null
   return (
     <Panel title={t('differences.title')} flush>

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -29,16 +28,6 @@ def _check_spec(application: pb.Application) -> Iterator[tuple[str, str]]:
         yield "spec.status", msg("validation.quiesce_without_status", "is missing: add it, or remove quiesce")
 
 
-def _required_cluster_level(application: pb.Application) -> tuple[str, int] | None:
-    if application.spec.HasField("drill"):
-        return msg("feature.application_drill", "an Application with drill settings"), cluster_level.APPLICATION_DRILLS
-    if application.spec.HasField("quiesce"):
-        return msg("feature.quiesce", "the field quiesce of an Application"), cluster_level.QUIESCING
-    if application.spec.HasField("migration"):
-        return msg("feature.migration", "the migration of an Application"), cluster_level.FAILOVER_OPTIONS
-    return None
-
-
 KIND = ResourceKind[pb.Application](
     name="Application",
     field="application",
@@ -48,7 +37,6 @@ KIND = ResourceKind[pb.Application](
     editable=("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", "checkInterval", "restart"),
     check_spec=_check_spec,
     start_duration=_start_duration,
-    feature_level=_required_cluster_level,
     quiesce=lambda resource: resource.spec.quiesce if resource.spec.HasField("quiesce") else None,
     drill=lambda resource: resource.spec.drill if resource.spec.HasField("drill") else None,
     can_freeze=lambda resource: True,

@@ -127,8 +127,8 @@ class ResourceKind[ResourceT: Resource](Kind):
     feature_level: Callable[[ResourceT], tuple[str, int] | None] = lambda resource: None
     """Return a description and the level of a feature that the resource uses and that is newer than its kind."""
 
-    complete_spec: Callable[[ResourceT, ResourceT | None, int], None] = lambda resource, stored, level: None
-    """Fill in the defaults of an applied resource that depend on its stored version or on the cluster level."""
+    complete_spec: Callable[[ResourceT, ResourceT | None], None] = lambda resource, stored: None
+    """Fill in the defaults of an applied resource that depend on its stored version."""
     check_spec: Callable[[ResourceT], Iterable[Problem]] = lambda resource: ()
     """Yield the contradictions between fields that are individually valid."""
     check_in_state: Callable[[Ref, ResourceT, PendingState], Iterable[Problem | MissingReference]] = lambda *_: ()
@@ -168,8 +168,8 @@ class ResourceKind[ResourceT: Resource](Kind):
     """Whether the resource runs the user's programs, which a new machine does not have."""
     handover_needs_leader: bool = False
     """Whether a failed Active of a pair must keep the resource's group while there is no leader."""
-    record_owner_level: int | None = None
-    """If the resource has a replica record in its group, the cluster level from which a node of a pair can own it."""
+    has_owned_record: bool = False
+    """Whether the resource has a replica record in its group, which a node of a pair can own."""
 
     editable: tuple[str, ...] = ()
     """The paths below ``spec`` that an editor may change, besides ``after`` and ``onStartFailure``.

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 from hasys.api.schema.kinds.base import Column, ResourceKind, RestartRole, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
-from hasys.model.cluster_level import ROLE_COMMANDS
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -16,12 +15,6 @@ def _check_spec(step: pb.CommandStep) -> Iterator[tuple[str, str]]:
         yield "spec.standby", msg("validation.fault_without_standby", "is missing: it runs when a fault ends")
     elif step.spec.standby_needs_active and not step.spec.HasField("standby"):
         yield "spec.standby", msg("validation.standby_missing", "is missing: add it, or remove standbyNeedsActive")
-
-
-def _required_cluster_level(step: pb.CommandStep) -> tuple[str, int] | None:
-    if not step.spec.HasField("standby"):
-        return None
-    return msg("feature.command_standby", "a Command with standby"), ROLE_COMMANDS
 
 
 def _start_duration(step: pb.CommandStep) -> float:
@@ -39,7 +32,6 @@ KIND = ResourceKind[pb.CommandStep](
     editable=("run.timeout", "undo.timeout", "standby.timeout", "fault.timeout"),
     start_duration=_start_duration,
     check_spec=_check_spec,
-    feature_level=_required_cluster_level,
     can_freeze=lambda command: not command.spec.HasField("standby"),  # Its programs run outside the fence.
     restart_role=lambda step: RestartRole.PROGRAM if step.spec.HasField("undo") else RestartRole.STEP,
     columns=(Column("COMMAND", lambda step: format_argv(step.spec.run.command)),),

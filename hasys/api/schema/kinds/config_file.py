@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.config_file_start_order import check_config_file_start_order
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -18,16 +17,6 @@ if TYPE_CHECKING:
 def _check_against_state(ref: Ref, file: pb.ConfigFile, state: PendingState) -> Iterator[Problem]:
     yield from state.check_no_conflicting_claims(ref, file)
     yield from check_config_file_start_order(ref, state)
-
-
-def _required_cluster_level(file: pb.ConfigFile) -> tuple[str, int] | None:
-    if file.spec.encoding == pb.ConfigFileSpec.Base64:
-        return msg("feature.binary_config_file", "a binary ConfigFile"), cluster_level.ROUTINE_OPERATIONS
-    return (
-        (msg("feature.config_file_check", "checking a ConfigFile"), cluster_level.CONFIG_FILE_CHECKS)
-        if file.spec.HasField("check")
-        else None
-    )
 
 
 def _check_spec(file: pb.ConfigFile) -> Iterator[tuple[str, str]]:
@@ -49,8 +38,6 @@ KIND = ResourceKind[pb.ConfigFile](
     plural="configfiles",
     aliases=("file", "files", "config"),
     message=pb.ConfigFile,
-    level=9,
-    feature_level=_required_cluster_level,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_config_file", "the file could differ between nodes"),

@@ -46,7 +46,6 @@ KIND = ResourceKind[pb.DnsName](
     plural="dnsnames",
     aliases=("dns",),
     message=pb.DnsName,
-    level=15,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_dns_name", "its address is the same on every node"),
     claims=_exclusive_claims,

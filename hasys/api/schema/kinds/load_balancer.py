@@ -194,7 +194,6 @@ KIND = ResourceKind[pb.LoadBalancer](
     plural="loadbalancers",
     aliases=('lb', 'lbs', 'balancer'),
     message=pb.LoadBalancer,
-    level=10,
     check_spec=lambda balancer: _check_spec(balancer.spec),
     check_in_state=_check_against_state,
     check_group=_check_start_order,

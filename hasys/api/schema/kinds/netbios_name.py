@@ -75,7 +75,6 @@ KIND = ResourceKind[pb.NetbiosName](
     plural="netbiosnames",
     aliases=("netbios",),
     message=pb.NetbiosName,
-    level=22,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     check_group=_check_group,

@@ -8,7 +8,6 @@ from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, Ref, ResourceKi
 from hasys.api.schema.promotion import record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.api.schema.string_formats import check_mount_point
-from hasys.model.cluster_level import MIGRATION_LEVEL
 from hasys.model.coded_messages import msg
 from hasys.model.data_holders import DataHolders, of_promotion
 from hasys.model.farm_names import farm_of
@@ -212,7 +211,6 @@ KIND = ResourceKind[pb.OcfResource](
     plural="ocfresources",
     aliases=("ocf",),
     message=pb.OcfResource,
-    level=MIGRATION_LEVEL,
     describe_salvage=_describe_salvage,
     check_spec=_check_spec,
     check_in_state=_check_against_state,

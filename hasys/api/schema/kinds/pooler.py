@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, MissingReference, Ref, ResourceKind, RestartRole
-from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -77,7 +76,6 @@ KIND = ResourceKind[pb.Pooler](
     plural="poolers",
     aliases=("pgbouncer",),
     message=pb.Pooler,
-    level=POSTGRESQL_OPERATIONS,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_pooler", "a pooler runs on one node at a time"),

@@ -5,8 +5,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind, RestartRole
-from hasys.api.schema.postgresql_replication import check_replication, complete_replication, has_replication_settings
-from hasys.model import cluster_level
+from hasys.api.schema.postgresql_replication import check_replication, complete_replication
 from hasys.model.coded_messages import msg
 from hasys.model.data_holders import DataHolders, of_replica_record
 from hasys.v1 import objects_pb2 as pb
@@ -88,27 +87,9 @@ def _complete_read_only(spec: pb.PostgreSQLSpec, stored: pb.PostgreSQLSpec) -> N
     spec.read_only_stanzas[:] = sorted(stanzas)
 
 
-def _complete_spec(database: pb.PostgreSQL, stored: pb.PostgreSQL | None, level: int) -> None:
-    complete_replication(database, stored, level)
+def _complete_spec(database: pb.PostgreSQL, stored: pb.PostgreSQL | None) -> None:
+    complete_replication(database, stored)
     _complete_read_only(database.spec, pb.PostgreSQLSpec() if stored is None else stored.spec)
-
-
-def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:
-    if database.spec.backup.HasField("read_only"):
-        feature = msg("feature.postgresql_read_only_backup", "using the backups of another group")
-        return feature, cluster_level.POSTGRESQL_COPIES
-    if database.spec.HasField("patroni_checks"):
-        return msg("feature.patroni_checks", "the health checks of Patroni"), cluster_level.MIGRATION_LEVEL
-    if database.spec.shared_config:
-        feature = msg("feature.postgresql_shared_config", "a shared PostgreSQL configuration")
-        return feature, cluster_level.POSTGRESQL_OPERATIONS
-    if database.spec.HasField("backup"):
-        return msg("feature.postgresql_backup", "a PostgreSQL backup"), cluster_level.POSTGRESQL_OPERATIONS
-    if has_replication_settings(database.spec):
-        return msg(
-            "feature.postgresql_replication", "a PostgreSQL replication mode"
-        ), cluster_level.POSTGRESQL_OPERATIONS
-    return None
 
 
 def _format_replicas(database: pb.PostgreSQL) -> str:
@@ -125,8 +106,6 @@ KIND = ResourceKind[pb.PostgreSQL](
     plural="postgresqls",
     aliases=("pg", "postgres"),
     message=pb.PostgreSQL,
-    level=4,
-    feature_level=_required_cluster_level,
     complete_spec=_complete_spec,
     is_backed_up=lambda database: database.spec.HasField("backup") and not database.spec.backup.read_only,
     credential_files=lambda database: (
@@ -139,7 +118,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),
     claims=lambda database: {"cluster": database.spec.cluster},
     has_replicas=True,
-    record_owner_level=cluster_level.POSTGRESQL_OPERATIONS,
+    has_owned_record=True,
     read_holders=_read_holders,
     can_freeze=lambda resource: True,
     editable=("alone", "restart"),

@@ -5,11 +5,8 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.config_file_start_order import check_config_file_start_order
 from hasys.api.schema.kinds.base import Column, Ref, Resource, ResourceKind
-from hasys.api.schema.string_formats import is_system_path
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.data_holders import DataHolders, of_in_sync_set
-from hasys.model.directory_exclusions import is_pattern
 from hasys.model.in_sync_set import CopySet
 from hasys.model.weekly_hours import WeeklyHours
 from hasys.v1 import objects_pb2 as pb
@@ -64,19 +61,6 @@ def _check_against_state(ref: Ref, directory: pb.ReplicatedDirectory, state: Pen
     yield from check_config_file_start_order(ref, state)
 
 
-def _required_cluster_level(directory: pb.ReplicatedDirectory) -> tuple[str, int] | None:
-    if directory.spec.compare_limit or directory.spec.HasField("compare_hours"):
-        return msg("feature.compare_limits", "the field 'compareHours' or 'compareLimit'"), cluster_level.LARGE_DATA
-    if directory.spec.write_mode != pb.ReplicatedDirectorySpec.WriteThrough:
-        return msg("feature.write_mode", "the field 'writeMode'"), cluster_level.FAILOVER_OPTIONS
-    if is_system_path(directory.spec.path):
-        feature = msg("feature.directory_path", "replicating {path}", path=directory.spec.path)
-        return feature, cluster_level.ROUTINE_OPERATIONS
-    if any(map(is_pattern, directory.spec.exclude)):
-        return msg("feature.exclude_pattern", "a pattern in 'exclude'"), cluster_level.ROUTINE_OPERATIONS
-    return None
-
-
 def _format_replicas(directory: pb.ReplicatedDirectory) -> str:
     return " ".join(f"{node}:{state}" for node, state in _replica_states(directory.status))
 
@@ -104,8 +88,6 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     plural="replicateddirectories",
     aliases=("directory", "directories", "dir", "dirs"),
     message=pb.ReplicatedDirectory,
-    level=9,
-    feature_level=_required_cluster_level,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_directory", "every node would write to it"),

@@ -2,7 +2,6 @@
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
-from hasys.model import cluster_level
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.data_holders import DataHolders, of_replica_record
@@ -30,7 +29,6 @@ KIND = ResourceKind[pb.ReplicatedVolume](
     plural="replicatedvolumes",
     aliases=("volume", "volumes", "drbd"),
     message=pb.ReplicatedVolume,
-    level=2,
     describe_salvage=_describe_salvage,
     check_in_state=lambda ref, volume, state: state.check_no_mount_conflict(ref, volume, "spec.mountPoint"),
     farm_obstacle=msg("validation.farm_mount", "every node would mount it"),
@@ -39,7 +37,7 @@ KIND = ResourceKind[pb.ReplicatedVolume](
     read_holders=_read_holders,
     editable=("promoteTimeout", "checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
     handover_needs_leader=True,  # Only an agent can demote it, and a split brain has no quarantine.
-    record_owner_level=cluster_level.VOLUME_OWNERS,
+    has_owned_record=True,
     unmount_timeout=lambda volume: duration_field_seconds(volume.spec, "unmount_timeout"),
     columns=(
         Column("RESOURCE", lambda volume: volume.spec.drbd_resource),

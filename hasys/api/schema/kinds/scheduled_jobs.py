@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
-from hasys.model import cluster_level
 from hasys.model import scheduled_jobs as names
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -68,7 +67,6 @@ KIND = ResourceKind[pb.ScheduledJobs](
     plural="jobs",
     aliases=("job",),
     message=pb.ScheduledJobs,
-    level=cluster_level.APPLICATIONS,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("jobs.farm", "every node would run the jobs"),

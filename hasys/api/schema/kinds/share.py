@@ -9,7 +9,6 @@ KIND = ResourceKind[pb.Share](
     plural="shares",
     aliases=(),
     message=pb.Share,
-    level=9,
     restart_role=lambda share: RestartRole.EXPORT,
     columns=(
         Column("PATH", lambda share: share.spec.path),

@@ -2,26 +2,19 @@
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.lost_node_hazard import Hazard
 from hasys.v1 import objects_pb2 as pb
 
 
-def _complete_spec(disk: pb.SharedDisk, stored: pb.SharedDisk | None, level: int) -> None:
+def _complete_spec(disk: pb.SharedDisk, stored: pb.SharedDisk | None) -> None:
     """Reserve a new disk. Keep the setting of a stored one, so that a manifest without the field changes nothing."""
     if disk.spec.HasField("reservation"):
         return
-    if stored is None and level >= cluster_level.DISK_RESERVATIONS:
+    if stored is None:
         disk.spec.reservation = pb.SharedDiskSpec.Auto
-    elif stored is not None and stored.spec.HasField("reservation"):
+    elif stored.spec.HasField("reservation"):
         disk.spec.reservation = stored.spec.reservation
-
-
-def _required_cluster_level(disk: pb.SharedDisk) -> tuple[str, int] | None:
-    if not disk.spec.HasField("reservation"):
-        return None
-    return msg("feature.disk_reservation", "the reservation of a shared disk"), cluster_level.DISK_RESERVATIONS
 
 
 def _find_hazard(disk: pb.SharedDisk) -> Hazard:
@@ -39,7 +32,6 @@ KIND = ResourceKind[pb.SharedDisk](
     may_be_reserved=lambda resource: resource.spec.HasField("reservation"),
     mounts_shared_storage=lambda disk: True,
     find_hazard=_find_hazard,
-    feature_level=_required_cluster_level,
     complete_spec=_complete_spec,
     check_in_state=lambda ref, disk, state: state.check_no_mount_conflict(ref, disk, "spec.mountPoint"),
     farm_obstacle=msg("validation.farm_mount", "every node would mount it"),

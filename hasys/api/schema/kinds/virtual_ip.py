@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
-from hasys.model import cluster_level, virtual_mac
+from hasys.model import virtual_mac
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -161,21 +161,6 @@ def _is_same_address(address: str, other: str) -> bool:
         return False
 
 
-def _feature_level(vip: pb.VirtualIP) -> tuple[str, int] | None:
-    """Return the feature of ``vip`` that needs the highest cluster level, with that level."""
-    if vip.spec.HasField("connection_hold"):
-        return msg("feature.connection_hold", "the connectionHold of a VirtualIP"), cluster_level.FAILOVER_OPTIONS
-    if vip.spec.virtual_mac:
-        return msg("feature.virtual_mac", "a virtual MAC address"), cluster_level.FAILOVER_OPTIONS
-    if vip.spec.bgp:
-        return msg("feature.virtual_ip_bgp", "announcing a VirtualIP by BGP"), cluster_level.FAILOVER_OPTIONS
-    if vip.spec.disable_tickle_acks:
-        return msg("feature.disable_tickle_acks", "disabling tickle ACKs"), cluster_level.FAILOVER_OPTIONS
-    if vip.spec.nodes:
-        return msg("feature.virtual_ip_nodes", "limiting a VirtualIP to some nodes"), cluster_level.SITE_TAKEOVER
-    return None
-
-
 def _format_interface(vip: pb.VirtualIP) -> str:
     if vip.spec.bgp:
         return "lo"
@@ -189,7 +174,6 @@ KIND = ResourceKind[pb.VirtualIP](
     plural="virtualips",
     aliases=("vip", "vips"),
     message=pb.VirtualIP,
-    feature_level=_feature_level,
     check_in_state=_check_against_state,
     claims=lambda vip: {"address": strip_prefix_length(vip.spec.address)},
     editable=("address", "interface", "announceInterval", "connectionHold", "disableTickleAcks", "wayIn"),

@@ -18,7 +18,6 @@ from hasys.cli.commands.config.cluster_settings import TARGET as CLUSTER
 from hasys.cli.commands.config.dialog import ChangeOptions
 from hasys.cli.output_translation import warn
 from hasys.config import NodeConfig, editable_keys
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
 from hasys.model.setting_changes import Setting, SettingChange
@@ -88,17 +87,7 @@ class _Members:
         runner = RoleLock(own.run_dir, "agent" if own.me.runs_groups else "store").recorded_holder()
         return None if runner is not None and self._state(name) in ("Ready", "Drained") else own
 
-    def check_level(self) -> None:
-        if (
-            self.cluster is not None
-            and self.status.cluster.quorum
-            and self.cluster.status.level < cluster_level.ONLINE_SETTINGS
-        ):
-            feature = msg("feature.online_settings", "this use of 'hasys config'")
-            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.ONLINE_SETTINGS))
-
     def call(self, name: str, values: Values, *, dry_run: bool = True) -> SettingsReport:
-        self.check_level()
         if (config := self._local_config(name)) is not None:
             from hasys.node.settings.change import change as change_locally  # It needs Linux.
 
@@ -157,7 +146,7 @@ def change(target: str, values: Values, options: ChangeOptions) -> None:
     names, is_cluster = members.select(target), members.resolve(target) == CLUSTER
     if not is_cluster:
         _check_keys_of_member(names[0], members.roles[names[0]], shared, local)
-    plan = run_with_client(lambda client: _plan_cluster(client, members, shared)) if shared else None
+    plan = run_with_client(lambda client: _plan_cluster(client, shared)) if shared else None
     requests = {
         name: {
             k: v for k, v in local.items() if members.roles[name] != "Witness" or editable_keys.applies_to_witness(k)
@@ -312,12 +301,10 @@ def _describe_effects(new_values: Mapping[str, str]) -> list[str]:
     return effects
 
 
-async def _plan_cluster(client: Client, members: _Members, values: Values) -> cluster_settings.ClusterChange:
+async def _plan_cluster(client: Client, values: Values) -> cluster_settings.ClusterChange:
     (stored,) = (await client.list("Cluster")).objects
     status = await client.status()
     plan = cluster_settings.plan_change(stored.cluster, status, values)
-    if plan.takes_steps and not all(key.startswith("timing") for key in values):  # An upgrade may need longer leases.
-        members.check_level()
     await client.apply([wrap(plan.cluster)], dry_run=True)
     return plan
 

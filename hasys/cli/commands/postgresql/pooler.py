@@ -60,7 +60,6 @@ def pooler(
 
     async def configure_and_fetch(cluster: ClusterClient) -> InstalledPooler:
         database = await find_database(cluster, name)
-        database.require_level("hasys postgresql pooler")
         if has_changes:
             await configure_pooler(cluster, database, options)
         if (installed := await find_pooler(cluster, database)) is None:

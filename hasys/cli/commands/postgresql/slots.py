@@ -41,7 +41,6 @@ def slots(name: str, output: str) -> None:
 
 async def _read_database(cluster: Client, name: str) -> api.DatabaseView:
     found = await find_database(cluster, name)
-    found.require_level("hasys postgresql slots")
     wanted = found.group.metadata.name, found.resource.metadata.name
     for group in (await cluster.status()).groups:
         for resource in group.resources:

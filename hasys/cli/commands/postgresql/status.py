@@ -9,9 +9,8 @@ from hasys.cli.current_status import fetch_status
 from hasys.cli.name_completion import DATABASE
 from hasys.cli.output.database_status import render_database
 from hasys.cli.output.printing import output_option, print_json, print_message, print_renderables
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
-from hasys.model.errors import NotFound, Refused
+from hasys.model.errors import NotFound
 from hasys.workflows.postgresql.lookup import database_not_found_message
 
 
@@ -33,9 +32,6 @@ def status(name: str, output: str) -> None:
     ]
     if name and not databases:
         raise NotFound(database_not_found_message(name))
-    if not all(view.HasField("database") for _, view in databases):  # The leader runs an earlier version.
-        feature = msg("feature.postgresql_status", "the status of PostgreSQL replicas")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS))
     if output == "json":
         print_json(
             [{"group": group.name, "name": view.name, **database_json(view.database)} for group, view in databases]

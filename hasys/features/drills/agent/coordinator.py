@@ -31,7 +31,6 @@ from hasys.features.drills.sandbox import agent_messages
 from hasys.features.drills.sandbox.agent_messages import ClonePass
 from hasys.features.drills.sandbox.clients import SandboxRecord
 from hasys.linux import procfs
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.drill_options import SNAPSHOT_ID, DrillInconclusive, DrillOptions
 from hasys.model.errors import HasysError, Refused
@@ -258,10 +257,6 @@ class DrillCoordinator:
                     "{node} has not received the groups from the store yet",
                     node=self._node,
                 )
-            )
-        if self._cache.level < cluster_level.DRILLS:
-            raise Refused(
-                cluster_level.upgrade_required_message(msg("agent.drill_feature", "a drill"), cluster_level.DRILLS)
             )
         objects: list[pb.Object] = []
         directories: dict[str, str] = {}

@@ -11,13 +11,11 @@ from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
 from hasys.features.protect.workflow.preparation import describe_plan
 from hasys.features.protect.workflow.repair import Repair, execute_repair, plan_repair, wait_for_comparison
-from hasys.model import cluster_level
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.message_codes import ReasonKind
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.comparison import refresh_comparison
-from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.node_calls import reachable_servers
 from hasys.workflows.progress import Heartbeat
 
@@ -69,8 +67,6 @@ def _propose(group: str, repairs: list[Repair], report: ProposalReport) -> None:
 
 async def _plan(cluster: ClusterClient, group: str, report: ProposalReport) -> list[Repair]:
     comparison = await cluster.differences(group)
-    if not await can_prepare(cluster):
-        raise Refused(cluster_level.upgrade_required_message("--fix", cluster_level.APPLICATIONS))
     reachable, stored = await reachable_servers(cluster), (await cluster.get("Group", group)).group
     if comparison.active not in reachable:
         raise Refused(

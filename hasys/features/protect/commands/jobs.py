@@ -1,6 +1,5 @@
 """The scheduled jobs in the proposal of ``hasys protect``."""
 
-import os
 import re
 import sys
 from collections.abc import Sequence
@@ -8,7 +7,6 @@ from dataclasses import replace
 
 import click
 
-from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
@@ -16,8 +14,6 @@ from hasys.features.protect.commands.request import Request
 from hasys.features.protect.steps.services.generated.offers import list_offers
 from hasys.features.protect.steps.services.job_search import find_jobs, scope_of
 from hasys.features.protect.workflow.jobs import split_jobs
-from hasys.features.protect.workflow.protect import read_claims
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.crontab import mask_secrets
 from hasys.model.errors import Refused
@@ -35,8 +31,6 @@ def separate_added_jobs(units: Sequence[str], paths: Sequence[str]) -> tuple[lis
                 name=timers[0],
             )
         )
-    if files and all(map(os.path.isfile, files)) and run_with_client(read_claims).level < cluster_level.APPLICATIONS:
-        return services, [os.path.realpath(path) for path in paths], timers  # Such a file becomes a ConfigFile.
     return services, others, timers + files
 
 
@@ -47,13 +41,6 @@ def plan_jobs(request: Request, directories: Sequence[str]) -> Request:
     offered = filter(None, map(list_offers().get, request.profile.units))
     replaced = {mask_secrets(start.line.command) for offer in offered for start in offer.starts}
     plan = replace(plan, left=tuple(job for job in plan.left if job.summary not in replaced))
-    if (plan.taken or plan.ignored) and run_with_client(read_claims).level < cluster_level.APPLICATIONS:
-        feature = msg("jobs.feature", "protecting scheduled jobs")
-        reason = cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS)
-        if request.added_jobs:
-            raise Refused(reason)
-        request.report.warn(reason)
-        plan = JobPlan(left=(*plan.taken, *plan.left))
     return replace(request, jobs=plan)
 
 

@@ -6,17 +6,14 @@ from hasys.api.schema.linked_units import update_linked_units
 from hasys.api.schema.local_paths import add_local_paths, add_local_units
 from hasys.api.schema.manifest import load
 from hasys.api.schema.render import to_yaml
-from hasys.cli.cluster_connection import run_with_client
 from hasys.features.protect.commands.selection import find_skipped_units
-from hasys.features.protect.workflow.protect import read_claims
-from hasys.model import cluster_level
 from hasys.model.scheduled_jobs import is_job_name
 
 
 def with_local_parts(manifest: str, skipped: Sequence[str], linked: Sequence[str] = ()) -> str:
-    """Return a manifest whose group lists the skipped parts and the linked units, if the cluster supports it."""
+    """Return a manifest whose group lists the skipped parts and the linked units."""
     words = [word for word in skipped if not is_job_name(word)]
-    if not (words or linked) or run_with_client(read_claims).level < cluster_level.APPLICATIONS:
+    if not (words or linked):
         return manifest
     objects = load([("manifest", manifest)]).objects
     for obj in objects:

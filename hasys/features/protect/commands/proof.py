@@ -8,7 +8,6 @@ from urllib.parse import urlsplit
 import click
 
 from hasys.api.schema.kinds import unwrap_resource
-from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.module.proposal_report import ProposalReport
 from hasys.cli.output.printing import print_message
 from hasys.comparison.machine import Machine
@@ -18,8 +17,6 @@ from hasys.features.protect.steps.proof.monitor import build_monitor, choose_req
 from hasys.features.protect.steps.proof.remote_backends import find_remote_backends, needs_directory
 from hasys.features.protect.steps.proof.request_choice import ProofRequest
 from hasys.features.protect.workflow.procedures.verification import DRILL, NONE, SWITCHOVER, ProofOptions, ProofPlan
-from hasys.features.protect.workflow.protect import read_claims
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.guests import AGENT_UNIT
@@ -53,11 +50,6 @@ def plan_proof(
 ) -> ProofPlan | None:  # fmt: skip
     """Choose the request, and print the plan. The units must be running on this machine."""
     running = {unit: show_unit(unit) for unit in units}
-    if run_with_client(read_claims).level < cluster_level.APPLICATIONS:
-        if options.names_request or options.method in (DRILL, SWITCHOVER):
-            feature = msg("feature.proof", "a proof")
-            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS))
-        return None
     request = choose_request(running, listeners, objects, options.url) if options.url else None
     if options.client:
         request = try_client(group, running, objects, options.client)

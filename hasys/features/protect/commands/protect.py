@@ -46,7 +46,6 @@ from hasys.features.protect.workflow import protect as workflow
 from hasys.features.protect.workflow import service_manifest
 from hasys.features.protect.workflow.jobs import split_jobs
 from hasys.features.protect.workflow.procedures.verification import DRILL, ProofOptions
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.compose import LAYER_PATH
 from hasys.model.errors import Refused
@@ -327,11 +326,10 @@ def _resolve_module_values(
                 path=path,
             )
         )
-    can_add = bool(left) and run_with_client(workflow.read_claims).level >= cluster_level.APPLICATIONS
-    if can_add and choice.name == "website" and not is_alone:
+    if left and choice.name == "website" and not is_alone:
         return None
     if not outside or (settings and request.force):
-        if can_add:
+        if left:
             options = (word for path in left for word in ("--path", path))
             request.report.warn(
                 msg(

@@ -17,7 +17,6 @@ from hasys.features.protect.steps.services.module_choice import (
 )
 from hasys.features.protect.steps.services.service_survey import survey_services
 from hasys.features.protect.workflow import protect as workflow
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.unit_status import UnitStatus
@@ -91,10 +90,7 @@ def find_units(
 ) -> discovery.Application:
     """Return the named units and the rest of their application, in start order. Raises :class:`Refused`."""
     named = {status["Id"]: status for name in names for status in offers.resolve(name) or [_resolve(name, group)]}
-    is_supported, left_out = claims.level >= cluster_level.APPLICATIONS, find_skipped_units(skipped)
-    if len(named) > 1 and not is_supported:
-        feature = msg("feature.several_units", "protecting several units together")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS))
+    left_out = find_skipped_units(skipped)
     if not (wanted := [status for unit, status in named.items() if unit not in left_out]):
         raise click.UsageError(msg("protect.all_skipped", "--skip leaves no unit to protect"))
     application = discovery.discover(
@@ -103,13 +99,10 @@ def find_units(
         claims.units,
         _survey_machine(),
         is_new_group=True,
-        follows_links=is_supported and not is_alone,
+        follows_links=not is_alone,
     )
     obstacles = application.obstacles
-    advice = (
-        *(_describe_omitted(application, group) if is_supported else ()),
-        *_describe_other_groups(application, group),
-    )
+    advice = (*_describe_omitted(application, group), *_describe_other_groups(application, group))
     for line in (*application.warnings, *advice, *(obstacles if force else ())):
         report.warn(line)
     if obstacles and not force:

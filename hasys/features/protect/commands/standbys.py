@@ -5,8 +5,6 @@ from dataclasses import replace
 from functools import partial
 
 from hasys.cli.commands.module.proposal_report import ProposalReport
-from hasys.comparison.machine import Machine
-from hasys.comparison.user_lookup import is_directory_account
 from hasys.features.protect.commands import new_units
 from hasys.features.protect.steps.services.generated.handover import installing
 from hasys.features.protect.workflow.procedures.session import Session
@@ -22,8 +20,6 @@ def propose_standbys(
     units = new_units.derive(needs)
     new_units.print_plan(units, report)
     install = partial(installing, units) if units else None
-    machine, accounts = Machine(), {"passwd": needed.users, "group": needed.groups}
-    external = [a for kind, items in accounts.items() for a in items if is_directory_account(machine, kind, a.name)]
-    standbys = plan_standbys(session, new_units.complete(needs, units), needed, nodes, install, external)
+    standbys = plan_standbys(session, new_units.complete(needs, units), needed, nodes, install)
     report.standby_steps = {plan.node: list(plan.steps) for plan in standbys.plans if plan.steps}
     return replace(standbys, findings=sum((item.findings for item in units), Findings()) + standbys.findings)

@@ -16,7 +16,6 @@ from hasys.features.protect.steps.services.processes import list_unit_processes
 from hasys.features.protect.workflow import protect as workflow
 from hasys.features.protect.workflow.disks import describe_second_user
 from hasys.features.protect.workflow.service_manifest import render_manifest
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.service_protection import DataDisk, Findings, ServiceProfile
@@ -79,11 +78,6 @@ async def _plan(
     """Return the profile with the disks that all nodes reach. Raises :class:`Refused` if one cannot be used."""
     # The root file system of every server would otherwise be reported.
     found = [item for item in found if nodes[1:] and item.disk.mount_point != "/"]
-    if found and (await workflow.read_claims(cluster)).level < cluster_level.SHARED_DISK_TAKEOVER:
-        if not any(item.is_on_san for item in found):
-            return profile
-        feature = msg("feature.disk_takeover", "taking over a shared disk")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.SHARED_DISK_TAKEOVER))
     disks = [item.disk for item in found if await _is_shared(cluster, item, nodes[1:])]
     if not disks:
         return profile

@@ -6,10 +6,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.node_steps.base import StepCall
-from hasys.features.protect.workflow.protect import read_claims
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
 from hasys.model.guests import GuestMove
 from hasys.modules.definition import Module, PrepareStep
 from hasys.modules.templates import parameters_used
@@ -23,9 +20,6 @@ _DIRECTORY_PARAMETERS = ("folder", "tpm-folder")
 
 async def check_libvirt(cluster: Client, module: Module, guest: str, nodes: Sequence[str]) -> None:
     """Raise ``Refused`` unless every node has libvirt, and a fence would find a guest of this name."""
-    if (await read_claims(cluster)).level < cluster_level.GUESTS:
-        feature = msg("feature.guest", "protecting a guest by its name")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.GUESTS))
     await modules.check_requirements(
         cluster, nodes, modules.render_requirements(module, {"domain": guest}, "", _DIRECTORY_PARAMETERS)
     )

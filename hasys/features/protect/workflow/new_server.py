@@ -8,7 +8,6 @@ from hasys.features.protect.workflow.jobs import copy_jobs
 from hasys.features.protect.workflow.preparation import describe_plan
 from hasys.features.protect.workflow.repair import execute_repair, plan_repair
 from hasys.model.coded_messages import msg
-from hasys.workflows.installation.preflight import can_prepare
 from hasys.workflows.manager_protection import find_manager_group
 from hasys.workflows.node_calls import CallError, reachable_servers
 from hasys.workflows.progress import ProgressCallback
@@ -26,7 +25,7 @@ async def install_software(
     on_warning: ProgressCallback,
 ) -> None:
     """Show what the node lacks, and provide it if ``confirm`` agrees. Otherwise the later checks decide."""
-    if not await can_prepare(client) or group == await find_manager_group(client):
+    if group == await find_manager_group(client):
         return
     comparison = await client.differences(group)
     if comparison.active == node or comparison.active not in await reachable_servers(client):
@@ -49,7 +48,5 @@ async def install_software(
 
 async def install_jobs(client: Client, node: str, group: str) -> None:
     """Copy the group's scheduled jobs to the node, behind their gate."""
-    if await can_prepare(client) and (source := (await client.differences(group)).active) in await reachable_servers(
-        client
-    ):
+    if (source := (await client.differences(group)).active) in await reachable_servers(client):
         await copy_jobs(client, group, source, [node])

@@ -118,8 +118,6 @@ class Claims:
     """The group of each systemd unit, libvirt guest, and PostgreSQL data directory that is not Debian's."""
     paths: Mapping[str, str]
     """The group of each replicated directory."""
-    level: int
-    """The cluster level."""
 
 
 async def read_claims(cluster: Client) -> Claims:
@@ -132,7 +130,7 @@ async def read_claims(cluster: Client) -> Claims:
         units |= dict.fromkeys(list_guests(obj.group), obj.group.metadata.name)
     directories = (await cluster.list("ReplicatedDirectory")).objects
     paths = {obj.replicated_directory.spec.path: ref_of(obj).group for obj in directories}
-    return Claims(units, paths, max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects))
+    return Claims(units, paths)
 
 
 async def check_not_protected(cluster: Client, unit: str, group: str = "", database: str = "") -> None:

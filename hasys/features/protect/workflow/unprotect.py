@@ -11,7 +11,7 @@ from hasys.api.schema.kinds.scheduled_jobs import list_sources
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.unfinished_commands import is_obsolete
 from hasys.conversion.placement_input import group_of
-from hasys.model import cluster_level, guests
+from hasys.model import guests
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_restore import partly_restored_message
 from hasys.model.errors import NotFound, Refused
@@ -76,10 +76,7 @@ async def plan_handback(cluster: Client, name: str) -> UnprotectPlan:
                 )
             )
         await _check_no_dependents(cluster, name, list(groups.values()))
-        knows_guests = all(
-            obj.cluster.status.level >= cluster_level.GUESTS for obj in (await cluster.list("Cluster")).objects
-        )
-        plan = describe_group(group, (await cluster.list("", name)).objects, returns_guests=knows_guests)
+        plan = describe_group(group, (await cluster.list("", name)).objects)
     if plan.handback.holder not in await reachable_servers(cluster):
         raise rollback.holder_unreachable_error(plan.handback.holder, name)
     return plan
@@ -118,7 +115,7 @@ def find_holder(group: pb.Group, resources: Sequence[pb.Object]) -> str:
     return next(filter(None, (*primaries, *sources, status.assignment.node, status.assignment.last_node, *nodes)))
 
 
-def describe_group(group: pb.Group, objects: Sequence[pb.Object], *, returns_guests: bool = True) -> UnprotectPlan:
+def describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPlan:
     """Return the plan for a group with the given objects. Raises :class:`Refused` if it cannot return a disk."""
     resources = _in_start_order([obj for obj in objects if unwrap_resource(obj) is not None])
     holder, name = find_holder(group, resources), group.metadata.name
@@ -130,7 +127,7 @@ def describe_group(group: pb.Group, objects: Sequence[pb.Object], *, returns_gue
         directories=tuple(o.replicated_directory.spec.path for o in resources if o.HasField("replicated_directory")),
         databases=tuple(obj.postgresql.spec.cluster for obj in resources if obj.HasField("postgresql")),
         boot_units=read_boot_units(resources),
-        guests=list_guests(group) if returns_guests else {},
+        guests=list_guests(group),
         disks=list_disks(resources),
     )
     if any(

@@ -158,7 +158,6 @@ def build_worker_settings(
         compare_every=min(filter(None, intervals), default=0.0),
         compare_limit=min(read_limits, default=0),
         compare_hours=tuple(compare_hours_of(item.spec) for item in directories if item.spec.HasField("compare_hours")),
-        announces_exclusions=cache.level >= cluster_level.ROUTINE_OPERATIONS,
         write_back=tuple(
             item.metadata.name for item in directories if _uses_write_back(item.spec, cache.resources(name).values())
         ),
@@ -277,7 +276,7 @@ def to_replica_status(
         notes=replica_metadata_message(metadata) if metadata is not None else None,
         files=has_files and metadata is None,
         owners=owners,
-        others={node: _to_peer_status(peer, now, level) for node, peer in state.nodes.items()},
+        others={node: _to_peer_status(peer, now) for node, peer in state.nodes.items()},
         listed=state.listed,
         checkpoint=state.checkpoint if level >= cluster_level.REPLICA_COMPARISON else "",
     )
@@ -352,7 +351,7 @@ def to_monitor_status(state: State | None, error: str, members: Mapping[str, str
     return DatabaseStatus(DatabaseState.IN_SYNC if members.get(node) == state.life else DatabaseState.COPYING, error)
 
 
-def _to_peer_status(peer: PeerStatus, now: float, level: int) -> pb.OtherCopy:
+def _to_peer_status(peer: PeerStatus, now: float) -> pb.OtherCopy:
     message = pb.OtherCopy(
         in_step=peer.in_step,
         bytes_left=peer.bytes_left,
@@ -364,7 +363,7 @@ def _to_peer_status(peer: PeerStatus, now: float, level: int) -> pb.OtherCopy:
         current=peer.current,
     )
     set_reported_prose(message, why=peer.why)
-    if (verification := peer.verification) is not None and level >= cluster_level.LARGE_DATA:
+    if (verification := peer.verification) is not None:
         message.verification.CopyFrom(
             pb.Verification(
                 bytes_done=verification.bytes_done,

@@ -14,7 +14,6 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.conversion.records import in_sync_set_of, replica_metadata_of
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import (
@@ -364,10 +363,7 @@ class StoreRequestHandler:
         return anyio.current_time() < self._first_refusal[1] + PEER_REPORT_SECONDS
 
     def _mark_reported(self) -> None:
-        if self._context.cache.level >= cluster_level.STEP_ASIDE:
-            self._markers.mark_reported(self._context.cache.cluster_generation)
-        else:  # After a downgrade, no agent would clear the marker.
-            self._markers.untrack()
+        self._markers.mark_reported(self._context.cache.cluster_generation)
 
     def _record_membership_events(
         self, previous: CopySet | None, answer: control_protocol.StoreReply, state: State | None
@@ -402,7 +398,7 @@ class StoreRequestHandler:
 
     def _mark_upgraded_primary(self, state: State) -> None:
         cache = self._context.cache
-        is_due = state.role == Role.WRITING and cache.level >= cluster_level.STEP_ASIDE and self._markers.is_untracked()
+        is_due = state.role == Role.WRITING and self._markers.is_untracked()
         if is_due and state.copies == self._cached_record() and self.is_known_to_store(state):
             self._markers.mark_reported(cache.cluster_generation)
 

@@ -431,7 +431,6 @@ class ManagedReplica(ReplicaRecordClient):
         paths = ServicePaths(instance, Cgroup(self.cgroup), helpers, context.records, context.outputs)
         replica = await context.open_replica(cluster, paths, self._on_change, self._on_event, lambda: self.spec)
         replica.get_peers = self.peers
-        replica.is_cluster_upgraded = lambda: context.cache.level >= cluster_level.POSTGRESQL_COPIES
         replica.get_pooler_networks = self._find_pooler_networks
         replica.get_virtual_ips = lambda: find_database_addresses(context.cache.resources(group), name, context.node)
         replica.context.get_peer_report = self._get_peer_report
@@ -556,15 +555,10 @@ class ManagedReplica(ReplicaRecordClient):
             self._history = None
         elif self._history is not None:
             status.history.CopyFrom(pb.DatabaseHistory(**asdict(self._history)))
-        if self._replica is not None and self._context.cache.level >= cluster_level.POSTGRESQL_OPERATIONS:
+        if self._replica is not None:
             status.postgresql.CopyFrom(self._replica.details.merged())
             if self._context.cache.level < cluster_level.REPLICA_COMPARISON:
                 status.postgresql.ClearField("wal")
-            if self._context.cache.level < cluster_level.LARGE_DATA:
-                status.postgresql.ClearField("rebuild_bytes")
-            if self._context.cache.level < cluster_level.POSTGRESQL_COPIES and status.postgresql.HasField("backup"):
-                status.postgresql.backup.ClearField("highest_timeline")
-                status.postgresql.backup.ClearField("repository_unusable")
         previous, self._last_report = self._last_report, status
         since = previous.since if (previous.state, previous.message) == (status.state, status.message) else None
         self._context.reporter.set_replica_status(self.ref, status, since)

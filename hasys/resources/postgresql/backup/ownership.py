@@ -73,16 +73,16 @@ class StanzaOwnership:
         keys += (key for key, machine in _select_machines(entries).items() if self._is_other_machine(machine))
         return set(map(_stanza_of, (*keys, *read_only_keys)))
 
-    def prepare_archive_command(self, spec: pb.PostgreSQLBackup, *, may_record: bool = True) -> str:
+    def prepare_archive_command(self, spec: pb.PostgreSQLBackup) -> str:
         """Record the use of the stanza and return ``archive_command``. With an empty one, PostgreSQL keeps its WAL."""
         if not spec.stanza:
             return ""
         with self._lock:
             is_withheld = self.is_withheld(spec)
             try:
-                if may_record and not is_withheld:  # An earlier version would take the file for one of the user's.
+                if not is_withheld:
                     self.claim(spec)
-                elif may_record and self.has_changed_machine(spec):
+                elif self.has_changed_machine(spec):
                     self._write(self._read() | {stanza_key(spec) + _MACHINE: {_CLONED}})
             except OSError as e:  # The next refresh of the settings retries.
                 log.warning("cannot record the owner of stanza %s: %s", spec.stanza, e)

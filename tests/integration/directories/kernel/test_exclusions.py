@@ -258,7 +258,7 @@ def test_replica_that_restarts_before_a_change_takes_effect_uses_the_exclusions_
     env.start()
     env.wait_in_sync(n1, n2)
     for node, other in ((n1, n2), (n2, n1)):
-        node.configure([other], {"data": {"exclude": ("*.pid",)}}, announces_exclusions=True)
+        node.configure([other], {"data": {"exclude": ("*.pid",)}})
         assert node.settings is not None
         node.send(node.settings)
     n2.stop()

@@ -103,7 +103,7 @@ async def test_a_write_in_single_user_mode_is_not_lost(env: Environment, ending:
 
 @pytest.mark.deep
 @pytest.mark.timeout(300)
-async def test_a_base_backup_is_an_ordinary_database_from_the_end_of_an_upgrade_on(
+async def test_a_base_backup_is_an_ordinary_database(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The data directory holds the configuration, so the backup could inherit the settings of hasys too."""
@@ -112,16 +112,13 @@ async def test_a_base_backup_is_an_ordinary_database_from_the_end_of_an_upgrade_
         first, second = env.nodes
         Repository(env).enable()
         env.spec.backup.full_every.FromSeconds(0)
-        first.replica.is_cluster_upgraded = lambda: False
         await env.promote(first)
         await second.start_standby()
         await env.wait_for_sync_standby(first)
         await first.query("create table r (n int)")
-        assert (first.data / "standby.signal").exists()
-        assert not first.replica.context.settings.role_file.exists()
+        (first.data / "standby.signal").touch()  # Releases before 0.3.1 kept it in a primary.
 
         env.store.history.clear()
-        first.replica.is_cluster_upgraded = lambda: True
         await env.wait_until(lambda: not (first.data / "standby.signal").exists())
         await assert_backup_is_independent(first, env.directory / "upgraded")
         assert all(record.partner for record in env.store.history)

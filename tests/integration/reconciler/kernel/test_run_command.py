@@ -13,7 +13,6 @@ from hasys.api.schema.node_steps.base import (
     CheckFailed,
 )
 from hasys.api.schema.node_steps.replies import read_reply
-from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.errors import Refused, Unavailable
 from hasys.reconciler.cluster.store_client import AgentReport
 from hasys.reconciler.host.delegated_operations import RECORD_GROUP, CommandExecutor
@@ -81,7 +80,6 @@ class ExecutorHarness:
             self.get_handler,
             self.drill,
             get_fencings=lambda: self.fencings,
-            get_level=lambda: NODE_REPLIES,
         )
 
         async def watch_operations() -> AsyncIterator[pb.Operation]:

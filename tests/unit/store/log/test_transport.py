@@ -12,13 +12,14 @@ import pytest
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.config import Member, NodeConfig
 from hasys.model.cluster_level import BASE_LEVEL
-from hasys.store.log.connections import PROTOCOL_VERSION, NotAMember, Receiver, Sender
+from hasys.store.log.connections import PROTOCOL_VERSION, NotAMember, PeerRejected, Receiver, Sender
 from hasys.store.log.transport import PATH_STABLE_SECONDS, Transport, TransportCallbacks
 from hasys.store.log.transport import PeerPath as NetworkPath
 from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2
 from tests.proofs import proves
 from tests.support.asyncio_backend import *  # noqa: F403
+from tests.support.messages import has_message, pattern
 
 pytestmark = [pytest.mark.anyio, proves("row-3")]
 
@@ -143,11 +144,24 @@ async def test_feature_level_of_peer_is_known_while_it_is_connected() -> None:
     transport = ManualTransport().transport
     assert transport.levels() == {"n1": LEVEL}
     newer, older = (cast(Receiver, FakeReceiver(name)) for name in ("n2", "n3"))
-    for receiver, level in ((newer, LEVEL + 1), (older, 0)):
+    for receiver, level in ((newer, LEVEL + 1), (older, BASE_LEVEL)):
         transport.on_hello(receiver, hello(receiver.name, level))
-    assert transport.levels() == {"n1": LEVEL, "n2": LEVEL + 1, "n3": BASE_LEVEL}, "who says none is an older one"
+    assert transport.levels() == {"n1": LEVEL, "n2": LEVEL + 1, "n3": BASE_LEVEL}
     transport.on_closed(older)
     assert transport.levels() == {"n1": LEVEL, "n2": LEVEL + 1}
+
+
+@pytest.mark.parametrize("level", [0, BASE_LEVEL - 1])
+async def test_peer_before_the_oldest_release_is_refused_until_it_is_upgraded(level: int) -> None:
+    transport, receiver = ManualTransport().transport, cast(Receiver, FakeReceiver("n2"))
+    peer = transport.peers["n2"]
+    with pytest.raises(PeerRejected, match=pattern("cluster_level.too_old", node="n2", release="0.6.0")):
+        transport.on_hello(receiver, hello("n2", level))
+    assert (transport.levels(), peer.certificate_error) == ({"n1": LEVEL}, "")
+    peer.paths[0].is_open = True  # It accepts the connections of this member.
+    assert has_message(peer.certificate_error, "cluster_level.too_old")
+    transport.on_hello(receiver, hello("n2", BASE_LEVEL))
+    assert (transport.levels()["n2"], peer.certificate_error) == (BASE_LEVEL, "")
 
 
 def hello(name: str, level: int) -> raft_pb2.Hello:

@@ -2,7 +2,6 @@ import { Button, Checkbox, Radio, TextInput } from '@mantine/core'
 import { useState } from 'react'
 import { Panel } from '../../components/Panel'
 import { useI18n } from '../../i18n/format'
-import { useCanPrepare } from '../../state/clusterLevel'
 import { displayName } from '../../state/displayName'
 import { getGroupViews } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
@@ -34,7 +33,7 @@ function AddNodeForm({ cluster }: { cluster: Cluster }) {
   const start = useStartJoin(cluster.id)
   const groups = role === 'Witness' ? [] : getGroupViews(cluster)
   const included = groups.map((group) => group.name).filter((name) => selected.includes(name))
-  const canPrepare = useCanPrepare(cluster.id) && included.length > 0
+  const canPrepare = included.length > 0
   const submit = () =>
     start.mutate({
       node: server,
@@ -92,7 +91,6 @@ function AddNodeForm({ cluster }: { cluster: Cluster }) {
         {canPrepare && <PreparationChoice checked={installs} onChange={setInstalls} />}
         <Bullets
           items={[
-            included.length > 0 && !canPrepare && t('servers.needsSoftware'),
             included.length > 0 && t('servers.prepares'),
             Boolean(cluster.view?.policy) && role !== 'Observer' && t('servers.endsPolicy'),
           ]}

@@ -7,7 +7,6 @@ import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import { type GroupView, Maintenance, type Task, Tasks } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
-import { useCanPrepare } from '../../state/clusterLevel'
 import { displayName } from '../../state/displayName'
 import { getGroupViews, hasOnlyOutput, isInSync, isNodeRunning, parseJoinTask } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
@@ -43,10 +42,7 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
   const current = steps.find((step) => !step.isDone)
   // Without the confirmation, the command prints the plan of the preparation, and fails if software is missing.
   const isUnconfirmed = hasFailed && parseJoinTask(task)?.waits && !task.spec?.arguments.includes('--yes')
-  const offersPreparation = useCanPrepare(
-    cluster.id,
-    Boolean(hasJoined && isUnconfirmed && cluster.nodes.get(name)?.role !== 'Witness'),
-  )
+  const offersPreparation = Boolean(hasJoined && isUnconfirmed && cluster.nodes.get(name)?.role !== 'Witness')
   const start = useStartJoin(cluster.id, hasJoined)
   const repeat = useMutation({
     async mutationFn(options: string[]) {

@@ -4,7 +4,6 @@ import { NotFound } from '../../components/NotFound'
 import { Panel } from '../../components/Panel'
 import type { NodeView } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
-import { useCanPrepare } from '../../state/clusterLevel'
 import { getGroupViews, getReplacedNode, isNodeRunning } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { useAdminServer } from './hooks'
@@ -49,7 +48,6 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
   const start = useStartJoin(cluster.id, isResumed)
   const groups = getGroupViews(cluster)
   const hasGroups = isPeer || groups.some((group) => old.name in group.nodes)
-  const canPrepare = useCanPrepare(cluster.id) && hasGroups
   const mayLoseData = isPeer && !isRunning && groups.some((group) => group.heldBy !== server)
   const mustStopFirst = isRunning && !isResumed && machine.name === old.name && !start.isPending
   const isComplete = isMachineComplete(cluster, machine, old.name) && confirmation.trim() === old.name
@@ -61,7 +59,7 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
         ...['member', 'replace', old.name, machine.name, '--address', formatAddresses(machine)],
         ...['--role', old.role, '--timeout', '1h'],
         ...(old.site ? ['--site', old.site] : []),
-        ...(isPeer || (canPrepare && installs) ? ['--yes'] : []),
+        ...(isPeer || (hasGroups && installs) ? ['--yes'] : []),
         ...(mayLoseData && acceptsLoss ? ['--accept-loss'] : []),
       ],
     })
@@ -84,11 +82,11 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
           isNameFixed={isPeer || isResumed}
           isBusy={start.isPending}
         />
-        {canPrepare && !isPeer && <PreparationChoice checked={installs} onChange={setInstalls} />}
+        {hasGroups && !isPeer && <PreparationChoice checked={installs} onChange={setInstalls} />}
         <Bullets
           items={[
             !isResumed && t(handsOver ? 'servers.handsOver' : 'servers.staysOff', { node: old.name }),
-            canPrepare ? isPeer && t('servers.installEffects') : hasGroups && t('servers.needsSoftware'),
+            hasGroups && isPeer && t('servers.installEffects'),
             hasGroups && t('servers.prepares'),
           ]}
         />

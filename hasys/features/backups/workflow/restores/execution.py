@@ -20,7 +20,7 @@ from hasys.features.backups.workflow.restores.planning import (
     read_snapshots,
 )
 from hasys.features.backups.workflow.restores.software import SoftwarePlan, finish_software, request_software
-from hasys.model import cluster_level, compat
+from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.data_restore import (
     ACCEPTED,
@@ -359,7 +359,7 @@ async def cancel_restore(cluster: Client, subject: Subject) -> list[str]:
         subject.databases if subject.has_leader else ()
     ):  # First, or it would be restored without the files.
         nodes.update(await cancel_restores(cluster, "/".join(database.key)))
-    for node in subject.reachable if subject.paths and subject.level >= cluster_level.BACKUPS else ():
+    for node in subject.reachable if subject.paths else ():
         if await call_step(cluster, node, restore_steps.cancel(subject.name), COMMAND):
             nodes.add(node)
     with suppress(Refused):  # A command that is still running now fails, and ends its record itself.

@@ -11,7 +11,6 @@ from hasys.api.schema.data_holders import directory_holders
 from hasys.api.schema.kinds import Resource, kind_name, resource_kind, unwrap_resource
 from hasys.api.schema.node_steps import restore_steps
 from hasys.features.backups.workflow.data import listing
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.data_restore import Source, no_backups_error, no_common_directory_error, too_late_error
 from hasys.model.errors import NotFound, Refused
@@ -36,7 +35,6 @@ class Subject:
     group: pb.Group
     resources: tuple[Resource, ...]
     reachable: frozenset[str]
-    level: int
     has_leader: bool = True
     dependents: tuple[str, ...] = ()
 
@@ -50,7 +48,7 @@ class Subject:
 
     @property
     def databases(self) -> list[Database]:
-        return [Database(self.group, item, self.level) for item in self.resources if isinstance(item, pb.PostgreSQL)]
+        return [Database(self.group, item) for item in self.resources if isinstance(item, pb.PostgreSQL)]
 
     @property
     def data_names(self) -> list[str]:
@@ -100,11 +98,6 @@ class Subject:
             raise Refused(msg("replica_rebuild.node_lost", "{node} is Lost; start it first", node=node))
         return node
 
-    def require_level(self) -> None:
-        if self.level < cluster_level.BACKUPS:
-            feature = msg("feature.group_backup", "the backup of a group")
-            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.BACKUPS))
-
 
 @dataclass(frozen=True, slots=True)
 class Plan:
@@ -139,7 +132,6 @@ async def load_subject(cluster: Client, name: str) -> Subject:
         group,
         tuple(filter(None, map(unwrap_resource, members))),
         reachable,
-        stored.status.level,
         has_leader,
         dependents,
     )
@@ -171,7 +163,6 @@ def plan_restore(
 
 async def plan_undo(cluster: Client, subject: Subject, node: str = "", *, accept_loss: bool = False) -> Plan:
     """Plan the return to the data that the last restore has replaced."""
-    subject.require_level()
     status, states = subject.group.status.restore, list[Source]()
     if subject.is_unfinished and not status.HasField("undo_time") and subject.has_leader:
         raise too_late_error(subject.name)
@@ -210,7 +201,6 @@ async def plan_undo(cluster: Client, subject: Subject, node: str = "", *, accept
 def _complete(
     subject: Subject, node: str, source: Source, paths: tuple[str, ...], accept_loss: bool, warnings: list[str]
 ) -> Plan:
-    subject.require_level()
     node, database = subject.choose_node(node), None
     if not subject.is_in_sync(node):
         _check_loss(subject, node, accept_loss)

@@ -52,7 +52,6 @@ async def plan_put_back(
     cluster: Client, subject: Subject, ids: Sequence[str], node: str = "", *, accept_loss: bool = False
 ) -> PutBack:
     """Plan the restore of these entries. Raises ``HasysError``, with the manual steps if they cannot be restored."""
-    subject.require_level()
     node, entries = await _find_entries(cluster, subject, tuple(ids), node)
     chosen = [entry for entry in entries if entry.id in ids]
     others = _one_for_each_copy([entry for entry in entries if entry.is_whole and entry.id not in ids])

@@ -10,8 +10,6 @@ from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.node_steps import group_change_steps
 from hasys.api.schema.unfinished_commands import describe_record
 from hasys.features.protect.workflow.group_change.transition import GroupChange, fetch_objects
-from hasys.features.protect.workflow.protect import read_claims
-from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.command_limits import MAX_RECORDS_BYTES
 from hasys.model.errors import NotFound, Refused
@@ -32,9 +30,6 @@ _MAX_LAYOUTS_BYTES = MAX_RECORDS_BYTES - 8 * 1024
 
 async def fetch_changeable(cluster: Client, group: str, merged: Sequence[str] = ()) -> dict[Ref, pb.Object]:
     """Return the objects of a group and of those to merge into it. Raises ``Refused`` if they cannot be changed."""
-    if (await read_claims(cluster)).level < cluster_level.APPLICATIONS:
-        feature = msg("feature.group_change", "changing the parts of a group")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.APPLICATIONS))
     objects = await fetch_objects(cluster, (group, *merged))
     for name in (group, *merged):
         if record := await find_interrupted(cluster, name):

@@ -15,7 +15,6 @@ from hasys.features.backups.agent.restores.context import RestoreContext
 from hasys.features.backups.agent.restores.service import GroupRestores
 from hasys.features.backups.workflow.restores import execution, planning
 from hasys.features.protect.workflow.unprotect import find_holder
-from hasys.model.cluster_level import BACKUPS
 from hasys.model.data_restore import CHANGING, Marker, Source
 from hasys.model.errors import Refused
 from hasys.node import restored_data
@@ -64,7 +63,7 @@ def test_advised_command_ends_the_outdated_status_of_a_degraded_group(monkeypatc
     view = Mock(group={"shop": stored}.get, list=lambda *_: [], members_of=lambda _: {})
     advised = str(Invalid(check_deletion(ref, view))).split("'")[-2].split()
     context = RestoreContext(MagicMock(node="n1", **{"cache.groups": {"shop": stored}}), "shop")
-    subject = planning.Subject(stored, (pb.ReplicatedDirectory(spec={"path": "/srv"}),), frozenset({"n1"}), BACKUPS)
+    subject = planning.Subject(stored, (pb.ReplicatedDirectory(spec={"path": "/srv"}),), frozenset({"n1"}))
     command = import_module("hasys.features.backups.commands.restore")
     monkeypatch.setattr(context, "write", AsyncMock())
     monkeypatch.setattr(command, "run_even_alone", lambda work: anyio.run(work, None))

@@ -11,7 +11,6 @@ from hasys.features.backups.agent.restores.context import RestoreContext
 from hasys.features.backups.restore.procedure import choose_marker
 from hasys.features.backups.workflow.restores import execution, planning
 from hasys.features.backups.workflow.restores.planning import Subject, plan_restore, plan_undo
-from hasys.model import cluster_level
 from hasys.model.data_restore import CHANGING, DONE, Marker, Outcome, Prepared, Source
 from hasys.model.errors import Refused
 from hasys.model.snapshots import REQUESTED, UNDO, Snapshot, find_mass_change
@@ -34,7 +33,7 @@ def subject(reachable: str = "n1 n2", in_sync: str = "n1 n2") -> Subject:
         },
     )
     directory = reported_directory("shop", n1="life", n2="life")
-    return Subject(group, (directory,), frozenset(reachable.split()), cluster_level.BACKUPS)
+    return Subject(group, (directory,), frozenset(reachable.split()))
 
 
 @pytest.mark.parametrize(

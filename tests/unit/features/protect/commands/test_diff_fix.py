@@ -19,7 +19,6 @@ async def test_returning_node_is_no_source_for_the_one_that_took_over(monkeypatc
     view = status.groups.add(name="wiki", active="n2")
     cluster.get.return_value = pb.Object(group={"spec": {"nodes": [{"name": name} for name in names]}})
     cluster.differences.return_value = api.DifferencesResponse(group="wiki", active="n1")
-    monkeypatch.setattr(diff_fix, "can_prepare", AsyncMock(return_value=True))
     monkeypatch.setattr(diff_fix, "plan_repair", AsyncMock(side_effect=lambda _cluster, _comparison, node: node))
     with pytest.raises(Refused, match=pattern("cli_diff.source_outdated")):
         await diff_fix._plan(cluster, "wiki", Mock())

@@ -37,4 +37,4 @@ def test_no_start_is_advised_for_a_service_whose_disk_may_be_unmounted(
     monkeypatch.setattr(selection.inspection, "resolve_unit", lambda _: stopped)
     monkeypatch.setattr(selection, "find_postgresql_directory", lambda _: "")
     with pytest.raises(Refused, match=expected):
-        selection.find_units(["notes"], "notes", (), Claims({}, {}, 0), Mock(), force=False)
+        selection.find_units(["notes"], "notes", (), Claims({}, {}), Mock(), force=False)

@@ -12,8 +12,6 @@ from click.testing import CliRunner, Result
 
 from hasys.features.protect.commands import flow, proposal, storage_choice
 from hasys.features.protect.steps.services.disk_search import FoundDisk
-from hasys.features.protect.workflow.protect import Claims
-from hasys.model import cluster_level
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.service_protection import DataDisk, DiskView, Prerequisites, ServiceProfile
 from tests.support.messages import has_message
@@ -34,7 +32,7 @@ class Command:
     """Runs the command on a terminal, up to the point at which it builds the group."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.profile, self.found, self.level = PROFILE, FOUND, cluster_level.SHARED_DISK_TAKEOVER
+        self.profile, self.found = PROFILE, FOUND
         self.nodes = ["n1", "n2"]
         self.view, self.validate = AsyncMock(return_value=VIEW), AsyncMock()
         self.reserve, self.build, self.install = AsyncMock(return_value=[]), Mock(), Mock()
@@ -54,8 +52,6 @@ class Command:
         monkeypatch.setattr(storage_choice, "call_step", self.view)
         monkeypatch.setattr(storage_choice, "check_reservations", self.reserve)
         monkeypatch.setattr(storage_choice.workflow, "check_manifests", self.validate)
-        claims = AsyncMock(side_effect=lambda _: Claims({}, {}, self.level))
-        monkeypatch.setattr(storage_choice.workflow, "read_claims", claims)
 
     def run(self, options: str = "") -> Result:
         return CliRunner().invoke(command.protect, f"notes {options}", catch_exceptions=False)
@@ -143,11 +139,9 @@ def test_failed_check(protect: Command, check: str) -> None:
     check_fallback(protect, "no answer")
 
 
-def test_local_obstacle_and_older_cluster(protect: Command) -> None:
+def test_local_obstacle(protect: Command) -> None:
     protect.found = replace(FOUND, obstacle="in use")
     check_fallback(protect, "/srv/san: in use")
-    protect.level -= 1
-    check_fallback(protect, "requires cluster level")
 
 
 def test_local_disk_is_not_mentioned(protect: Command) -> None:

@@ -18,7 +18,6 @@ from hasys.features.protect.steps.services.service_links import Service, find_li
 from hasys.features.protect.steps.services.service_paths import RunningService
 from hasys.features.protect.steps.services.service_survey import Survey, _read_sources, split_line
 from hasys.features.protect.workflow.protect import Claims
-from hasys.model import cluster_level
 from hasys.model.service_protection import Listener
 from hasys.model.unit_status import UnitStatus
 from tests.support.messages import has_message
@@ -215,7 +214,7 @@ def test_web_server_whose_backend_is_down_gets_the_warning() -> None:
 
 
 def test_link_to_another_group_is_a_warning_with_the_merge_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    claims, report = Claims({"mariadbd": "db"}, {}, cluster_level.APPLICATIONS), ProposalReport()
+    claims, report = Claims({"mariadbd": "db"}, {}), ProposalReport()
     application = find(NGINX, PHP, MARIADB, protected=dict(claims.units))
     monkeypatch.setattr(
         "hasys.features.protect.steps.services.generated.offers.resolve", lambda name: [UnitStatus({"Id": name})]
@@ -234,7 +233,7 @@ def test_server_on_loopback_is_named_if_there_is_no_application(
 ) -> None:
     survey = Survey({}, graph(MARIADB, service("postfix", local=25), service("cron")), ())
     monkeypatch.setattr(selection, "_survey_machine", lambda: survey)
-    monkeypatch.setattr(selection, "run_with_client", lambda _: Claims(protected, {}, cluster_level.APPLICATIONS))
+    monkeypatch.setattr(selection, "run_with_client", lambda _: Claims(protected, {}))
     with pytest.raises(click.UsageError) as error:
         selection.choose_application((), may_ask=True)
     assert has_message(error.value.message, code)
