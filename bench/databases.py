@@ -66,7 +66,7 @@ class Hasys(DatabaseProduct):
             install(self.cluster.machine(name))
         self.cluster.wait_ready()
         manifest = lab.record.data / "db.yaml"
-        new_command = self.cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
+        new_command = self.cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(manifest))
         first = self.cluster.machine("n1")
         first.run("env", f"HOME={first.disk}", *new_command)
         self.cluster.apply(manifest.read_text())

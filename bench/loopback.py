@@ -73,7 +73,7 @@ class LoopbackCluster:
             name: "witness" if name == "w" else "node" if name in VOTER_NAMES else "observer" for name in self.names
         }
         members = [f"--{roles[name]}={name}={self._subnet}.{i}" for i, name in enumerate(self.names, 1)]
-        out = ["--out", str(self._directory / "made")]
+        out = ["--save-to", str(self._directory / "made")]
         subprocess.run(
             _hasys_argv("init", "--cluster", "bench", *members, *out, *self._init_options),
             check=True,
@@ -112,7 +112,7 @@ class LoopbackCluster:
 
     def _wait_ready(self) -> None:
         deadline = time.monotonic() + READY_TIMEOUT_SECONDS
-        argv = _hasys_argv("--context", str(self.context), "get", "cluster", "-o", "json")
+        argv = _hasys_argv("--context", str(self.context), "config", "get", "cluster", "-o", "json")
         while subprocess.run(argv, capture_output=True, check=False).returncode:
             if time.monotonic() > deadline:
                 logs = " | ".join((self._directory / f"{name}.log").read_text()[-200:] for name in VOTER_NAMES)

@@ -106,9 +106,9 @@ def measure_failovers(options: argparse.Namespace) -> list[dict[str, float]]:
             if run:
                 cluster.machine("n1").power_on()
                 cluster.wait_ready()
-                cluster.hasys("drain", "n3")
+                cluster.hasys("maintenance", "on", "--evacuate", "n3")
                 cluster.wait(lambda s: count_running(s) == options.groups, TIMEOUT_SECONDS, "every group to run again")
-                cluster.hasys("undrain", "n3")
+                cluster.hasys("maintenance", "off", "--evacuate", "n3")
             results.append(measure_failover(cluster, options.groups))
             print("  ".join(f"{name} {value:.2f}" for name, value in results[-1].items()), flush=True)
             print(format_event_timeline(cluster), flush=True)

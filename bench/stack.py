@@ -120,7 +120,7 @@ def main() -> None:
         protect(office)
         results = [cut_power(office, customer) for _ in range(options.runs)]
         if options.timelines:
-            office.sh("n1", "hasys history shop", check=False)
+            office.sh("n1", "hasys events --history shop", check=False)
     for name, times in (
         ("plain server, restart", plain),
         ("power loss, address", [takeover for _, takeover in results]),

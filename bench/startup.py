@@ -200,7 +200,17 @@ def main() -> None:
         for tree in trees:
             compileall.compile_dir(tree / "hasys", quiet=1)
         members = ("--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--witness", "w=127.0.0.3")
-        init = [sys.executable, "-m", "hasys", "init", "--cluster", "bench", *members, "--out", str(base / "cluster")]
+        init = [
+            sys.executable,
+            "-m",
+            "hasys",
+            "init",
+            "--cluster",
+            "bench",
+            *members,
+            "--save-to",
+            str(base / "cluster"),
+        ]
         subprocess.run(init, capture_output=True, check=True)
         config = base / "cluster/n1/node.yaml"
         rows = measure_commands(trees, options.runs)

@@ -219,7 +219,7 @@ def print_timeline(events: Sequence[Mapping[str, Any]], steps: Iterable[tuple[In
 def measure(play: Play, client: WebClient | None, runs: int, seconds: float, *, timeline: bool) -> list[Switchover]:
     """Switch the installed module over ``runs`` times, or as often as ``seconds`` allow."""
     cluster = play.cluster
-    items = json.loads(cluster.hasys("get", "all", "-g", play.group, "-o", "json"))["items"]
+    items = json.loads(cluster.hasys("config", "get", "all", "-g", play.group, "-o", "json"))["items"]
     resources = {item["metadata"]["name"]: item for item in items}
     units = [item["spec"]["unit"] for item in items if item["kind"] == "SystemdUnit"]
     pin_units(play, units)

@@ -30,7 +30,9 @@ def main() -> None:
             sys.exit(status)
     else:
         from hasys.cli.import_cost import reduce_import_cost
+        from hasys.model.previous_release import respell_started_command
 
+        sys.argv[1:] = respell_started_command(sys.argv[1:])
         reduce_import_cost(sys.argv[1:])
 
         from hasys.cli.main import main as run_command

@@ -10,7 +10,6 @@ from hasys.cli import witness
 from hasys.cli.help_format import examples_of, wrap_example
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import COMMANDS, app
-from hasys.model.former_names import DUPLICATE_FLAGS, FORMER_COMMANDS, FORMER_FLAGS
 from tools.markdown_text import table, to_markdown
 
 
@@ -41,16 +40,13 @@ def render_page(notice: str) -> str:
         "a value from earlier output.",
         "",
     ]
-    for section in dict.fromkeys(entry.section for entry in COMMANDS.values() if entry.section):
+    for section in dict.fromkeys(entry.section for entry in COMMANDS.values()):
         entries = [(name, entry) for name, entry in COMMANDS.items() if entry.section == section]
         lines += table(
             (section, "Purpose"), ((f"[`{name}`](#hasys-{name})", to_markdown(e.summary)) for name, e in entries)
         )
     for ctx in walk_commands():
         lines += _render_command(ctx)
-    lines += ["## Former names", "", "These commands and flags keep working, and print no warning.", ""]
-    renamed = (FORMER_COMMANDS | FORMER_FLAGS | DUPLICATE_FLAGS).items()
-    lines += table(("Former name", "Current spelling"), ((f"`{old}`", f"`{new}`") for old, new in renamed))
     lines += ["## The program hasys-witness", "", "Run a witness as one process, without root or a supervisor.", ""]
     return "\n".join([*lines, "```sh", witness.EXAMPLE, "```", ""])
 

@@ -1,4 +1,4 @@
-"""Update hasys/locale/ko.po from the messages in the source, and compile the catalogs.
+"""Update hasys/locale/ko.po from the messages in the source, and compile it.
 
 A new code gets an entry without a translation. A reworded message keeps its translation, marked as fuzzy until someone
 has checked it. The entry of a code that the source no longer uses is removed. Labels have no code and are edited by hand.
@@ -19,7 +19,7 @@ from babel.messages.pofile import read_po, write_po
 
 from hasys.model import event_catalog
 from hasys.model.coded_messages import argument_name
-from hasys.util.i18n import CATALOG_PATH, LEGACY_CATALOG_PATH
+from hasys.util.i18n import CATALOG_PATH
 
 ROOT = Path(__file__).parents[1]
 SOURCE_PATH = CATALOG_PATH.with_suffix(".po")
@@ -103,8 +103,7 @@ def update_catalog(catalog: Catalog) -> None:
 
 
 def write_compiled_catalogs() -> None:
-    for path in (LEGACY_CATALOG_PATH, CATALOG_PATH):
-        path.write_bytes(compile_catalog(read_catalog(path.with_suffix(".po"))))
+    CATALOG_PATH.write_bytes(compile_catalog(read_catalog(SOURCE_PATH)))
 
 
 def main() -> int:

@@ -1,10 +1,7 @@
 """The tables that give each command its module, its summary and its section in the help."""
 
-from dataclasses import replace
-
 from hasys.cli.lazy_group import ADVANCED, PROCESSES, LazyCommand
 from hasys.model.coded_messages import msg
-from hasys.model.former_names import FORMER_COMMANDS
 
 _START = msg("help_section.start", "Set up")
 _INSPECT = msg("help_section.inspect", "Inspect")
@@ -20,7 +17,7 @@ _BACKUPS = msg("help_section.backups", "Backups")
 _REPLICAS = msg("help_section.replicas", "Replication")
 
 
-def _command(location: str, section: str = "", summary: str = "") -> LazyCommand:
+def _command(location: str, section: str, summary: str) -> LazyCommand:
     """``location`` is ``module:attribute``. Only the module of a feature is given with its full name."""
     module, _, attribute = location.partition(":")
     module = module if module.startswith("hasys.") else f"hasys.cli.commands.{module}"
@@ -356,17 +353,6 @@ COMMANDS = {
         PROCESSES,
         msg("help_summary.command_files", "Watch a directory for command files and execute them."),
     ),
-    # These former names have no counterpart in the tables above.
-    "adopt": _command("hasys.features.migration.commands.adopt:adopt"),
-    "approve": _command("approve:approve"),
-    "docs": _command("docs:docs"),
-    "drain": _command("operations:drain"),
-    "history": _command("events:history"),
-    "member": _command("member:member"),
-    "pause": _command("operations:pause"),
-    "replica": _command("replica:replica"),
-    "resume": _command("operations:resume"),
-    "undrain": _command("operations:undrain"),
 }
 """All top-level commands, in the order of the help."""
 
@@ -377,8 +363,3 @@ SUBCOMMANDS = {
     "cluster": CLUSTER_COMMANDS,
     "data": DATA_COMMANDS,
 }
-
-for _former, _current in FORMER_COMMANDS.items():
-    if _former.split()[0] not in COMMANDS:
-        _group, _name = _current.split()
-        COMMANDS[_former] = replace(SUBCOMMANDS[_group][_name], section="")

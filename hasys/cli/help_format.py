@@ -11,7 +11,6 @@ from hasys.cli.examples import EXAMPLES
 from hasys.cli.output.markdown import wrap_text
 from hasys.cli.output_translation import is_korean_selected, translate
 from hasys.model.coded_messages import msg
-from hasys.model.former_names import current_spelling
 from hasys.util.i18n import korean_catalog
 
 _EXAMPLE_WIDTH = 76
@@ -25,13 +24,6 @@ class _ContextWithExamples(click.Context):
         lines = [f"  {line}" for example in examples_of(self) for line in wrap_example(example)]
         heading = translate(msg("help.examples", "Examples"))
         parts = [self._format_in_korean() or super().get_help(), *([f"\n{heading}:", *lines] if lines else [])]
-        if (current := current_spelling(_path_of(self))) != _path_of(self):
-            note = msg(
-                "help.former_name",
-                "This name keeps working. The current one is '{command}'.",
-                command=f"hasys {current}",
-            )
-            parts += ["", translate(note)]
         return "\n".join(parts)
 
     def _format_in_korean(self) -> str:
@@ -85,7 +77,7 @@ def add_examples_to_help(command: click.Command) -> None:
 
 def examples_of(ctx: click.Context) -> list[str]:
     """Return the examples of a command or, for a group, the first example of each subcommand."""
-    path, group = current_spelling(_path_of(ctx)), ctx.command
+    path, group = _path_of(ctx), ctx.command
     if not isinstance(group, click.Group):
         return EXAMPLES.get(path) or EXAMPLES.get(path.partition(" --")[0], [])
     examples = list(EXAMPLES.get(path, ()))

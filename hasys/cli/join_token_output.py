@@ -9,13 +9,12 @@ import click
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
 from hasys.cli.output_translation import echo
-from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.task_states import JOIN_FILE_VARIABLE
 from hasys.util.files import replace_file
 
-JOIN_PORT_OPTION = renamed_option(
-    "--join-port", "door_port", former="--door-port", type=click.IntRange(1, 65535), metavar="PORT",
+JOIN_PORT_OPTION = click.option(
+    "--join-port", "door_port", type=click.IntRange(1, 65535), metavar="PORT",
     help=f"Port on which other members join with their tokens. Default: {join_token.JOIN_PORT}.",
 )  # fmt: skip
 

@@ -12,10 +12,9 @@ import click
 from hasys.cli import exit_codes, platform_support
 from hasys.cli.help_format import add_examples_to_help, write_paragraph, write_rows
 from hasys.cli.output_translation import translate
-from hasys.cli.renamed_options import accepted_spellings
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.model.former_names import current_spelling
+from hasys.model.stored_commands import FORMER_COMMANDS
 from hasys.portable import IS_WINDOWS, needs_linux
 from hasys.util.features import Hook
 
@@ -31,12 +30,12 @@ class LazyCommand:
     attribute: str
     summary: str
     section: str
-    """The heading under which the help lists the command. It is empty for a former name."""
+    """The heading under which the help lists the command."""
 
     @property
     def is_visible(self) -> bool:
         """Return whether ``--help`` lists the command. ``hasys help --all`` lists the others."""
-        return self.section not in ("", ADVANCED, PROCESSES)
+        return self.section not in (ADVANCED, PROCESSES)
 
     def load(self) -> click.Command:
         """Import the module and return the command."""
@@ -101,7 +100,7 @@ class CommandWithForms(click.Command):
             name
             for param in self.params
             if isinstance(param, click.Option) and not param.is_flag
-            for name in accepted_spellings(param)
+            for name in param.opts
         }
         words = enumerate(takewhile(lambda word: word != "--", args))
         for index, word in words:
@@ -183,9 +182,9 @@ class TableGroup(click.Group):
         """Return the end of an error message that names the most similar command, or "" if none is similar."""
         import difflib  # Only needed after a typo.
 
-        for match in difflib.get_close_matches(name, self.table, n=1):
-            command = match if self.table[match].section else current_spelling(match)
-            return msg("cli.did_you_mean_command", "; did you mean {command!r}?", command=command)
+        known = {name: name for name in self.table} | (FORMER_COMMANDS if isinstance(self, LazyGroup) else {})
+        for match in difflib.get_close_matches(name, known, n=1):
+            return msg("cli.did_you_mean_command", "; did you mean {command!r}?", command=known[match])
         return ""
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

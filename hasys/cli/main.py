@@ -41,7 +41,7 @@ def _print_version(ctx: click.Context, parameter: click.Parameter, requested: bo
         msg(
             "help.command_help",
             "For the options and examples of a command, run 'hasys COMMAND --help'. 'hasys help --all' lists the "
-            "advanced commands and the former names.",
+            "advanced commands.",
         ),
         msg(
             "help.manual", "To search the manual, run 'hasys help WORDS'. For its contents, run 'hasys help --manual'."

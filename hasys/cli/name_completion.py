@@ -8,7 +8,6 @@ from typing import Any
 import click
 
 from hasys.api.schema.kinds import find_kind, metadata
-from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 
@@ -81,15 +80,13 @@ def group_option[CommandFunction: Callable[..., object]](
 ) -> Callable[[CommandFunction], CommandFunction]:
     """Return a decorator that adds ``-g GROUP``.
 
-    For kubectl users, ``-n`` is an alias, and ``-A`` is accepted although all groups are already the default.
+    For kubectl users, ``-A`` is accepted although all groups are already the default.
     """
 
     def decorate(command: CommandFunction) -> CommandFunction:
         all_groups_option = click.option("-A", "--all-groups", is_flag=True, expose_value=False, hidden=True)
         return all_groups_option(
-            renamed_option(
-                "-g", "--group", former="-n --namespace", type=GROUP, default="", metavar="GROUP", help=help_text
-            )(command)
+            click.option("-g", "--group", type=GROUP, default="", metavar="GROUP", help=help_text)(command)
         )
 
     return decorate

@@ -8,7 +8,6 @@ import time
 
 import click
 
-from hasys.model.former_names import current_spelling
 from hasys.portable import IS_WINDOWS, needs_linux
 
 WINDOWS_MODULES = dict.fromkeys(("join", "install"), "hasys.cli.commands.windows_witness")
@@ -29,7 +28,7 @@ POSIX_MODULES = frozenset({"fcntl", "grp", "pty", "pwd", "resource", "syslog", "
 
 def is_unavailable(command: str) -> bool:
     """Return whether a command, such as ``manager protect``, does not exist on this system."""
-    return IS_WINDOWS and current_spelling(command) in LINUX_COMMANDS
+    return IS_WINDOWS and command in LINUX_COMMANDS
 
 
 def refusing_command(name: str) -> click.Command:

@@ -39,7 +39,7 @@ def main() -> int:
         from hasys.store.main import run  # Imported late so that a refusal is immediate.
 
         machine_verification.wait_for_own_address(config)
-        command = [sys.executable, "-P", "-m", "hasys", "cert", "keep", "--config", str(config.path)]
+        command = [sys.executable, "-P", "-m", "hasys", "cluster", "cert", "keep", "--config", str(config.path)]
         renewal.start_watcher(config, command)
         run(config)
     except HasysError as e:

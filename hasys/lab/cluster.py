@@ -114,7 +114,7 @@ class Cluster:
     def _are_voters_caught_up(self) -> bool:
         """Return whether every voter's store is reachable and up to date."""
         try:
-            members = json.loads(self.hasys("member", "list", "-o", "json"))["members"]
+            members = json.loads(self.hasys("node", "list", "-o", "json"))["members"]
         except CommandFailed:  # there is currently no quorum
             return False
         # A member of a former primary site keeps its role, and only its state shows that it has no vote.
@@ -214,7 +214,7 @@ class Cluster:
 
         Its settings are written into ``directory``.
         """
-        self.hasys("manager", "invite", name, "--ceiling", ceiling, "--grant", "--yes", "--out", str(directory))
+        self.hasys("manager", "invite", name, "--ceiling", ceiling, "--grant", "--yes", "--save-to", str(directory))
 
     def retime(self, figures: Mapping[str, str]) -> None:
         """Override timings of the cluster's profile, as in ``{"ttl": "400ms"}``.
@@ -278,7 +278,7 @@ class Cluster:
                     return status
 
     def _init_cluster(self, profile: str, options: Sequence[str]) -> None:
-        argv = ["init", "--cluster", "demo", "--profile", profile, "--out", str(self.folder), *options]
+        argv = ["init", "--cluster", "demo", "--profile", profile, "--save-to", str(self.folder), *options]
         for name, host in self._hosts.items():
             argv += [f"--{self._roles[name]}", f"{name}=10.77.0.{host},10.78.0.{host}"]
         self._run_offline(*argv)

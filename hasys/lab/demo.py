@@ -210,7 +210,7 @@ class _DatabaseDemo(_WebDemo):
 
     def serve(self) -> None:
         first, manifest = self._cluster.machine("n1"), self._lab.record.data / "db.yaml"
-        new_command = self._cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
+        new_command = self._cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(manifest))
         first.run("env", f"HOME={first.disk}", *new_command)
         self._cluster.apply(manifest.read_text())
         self._screen.say("hasys new postgresql, hasys apply: replicating the database from n1 to n2 ...")

@@ -106,7 +106,7 @@ class Play:
     def install(self, *options: str) -> str:
         """Run ``hasys module install`` on the first server and return its output. Raises :class:`LabError`."""
         settings = [argument for name, value in self.answers.items() for argument in ("--set", f"{name}={value}")]
-        command = self.cluster.command("module", "install", self._source, "--group", self.group, *settings, *options)
+        command = self.cluster.command("protect", "--module", self._source, "--group", self.group, *settings, *options)
         first = self.cluster.machine(self.cluster.nodes[0])
         try:
             return first.run(*command, timeout=INSTALL)

@@ -24,9 +24,6 @@ NETNS = Path("/run/netns")
 DIES = 5.0
 """The seconds within which a killed cgroup must become empty."""
 
-start_time = started_at
-"""An earlier name of :func:`hasys.linux.procfs.started_at`."""
-
 
 def pids_below(path: Path) -> list[int]:
     """Return the host pids of the processes in a cgroup and its descendants."""

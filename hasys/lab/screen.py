@@ -60,10 +60,6 @@ class Screen:
             click.echo(f"{self._timestamp()}    status: {line}")
 
 
-Plain = Screen
-"""An earlier name of :class:`Screen`."""
-
-
 class Terminal(Screen):
     """A live display, drawn by rich, of the status, the client's timeline and the narration so far."""
 

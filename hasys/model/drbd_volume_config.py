@@ -158,7 +158,7 @@ def render_resource_file(plan: VolumePlan) -> str:
         for number, replica in enumerate(plan.sides)
     )
     return f"""\
-# Made by 'hasys volume create'; 'hasys volume remove {plan.name}' removes it.
+# Made by 'hasys data volume create'; 'hasys data volume remove {plan.name}' removes it.
 {_PLAN_PREFIX}{plan.to_json()}
 resource {plan.name} {{
 {options}  net {{
@@ -215,7 +215,7 @@ def render_unit(plan: VolumePlan, replica: ReplicaPlan) -> str:
         prepare_device = f"ExecStart=/bin/sh -c {shlex.quote(attach)}\n"
     detach = f"ExecStop=-losetup -d {replica.disk}\n" if replica.image else ""
     return f"""\
-# Made by 'hasys volume create'.
+# Made by 'hasys data volume create'.
 [Unit]
 Description=Replicated volume {plan.name} (DRBD)
 Wants=network-online.target

@@ -22,6 +22,8 @@ def respell_started_command(arguments: Sequence[str]) -> list[str]:
             return ["cluster", *arguments]
         case ["restore", "--rejoin", config, *_] if config.startswith("--config="):
             return ["cluster", *arguments]
+        case ["adopt", product, "--describe-node", *options]:
+            return ["protect", "--from", product, "--describe-node", *options]
         # A patch run that upgrades hasys writes its unit for the next boot after the upgrade, which cannot rewrite it.
         case ["--context", context, "rolling", "--continue", *options]:
             return ["--context", context, "cluster", "patch", "--continue", *options]

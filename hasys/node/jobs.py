@@ -55,7 +55,8 @@ def get_handlers(config: NodeConfig) -> Handlers:
         return Job(config, job).report()
 
     def rejoin(job: str, earlier: Sequence[str]) -> JobReport:
-        arguments = ["restore", "--rejoin", f"--config={config.path}", *(f"--after={name}" for name in earlier)]
+        arguments = ["cluster", "restore", "--rejoin", f"--config={config.path}"]
+        arguments += (f"--after={name}" for name in earlier)
         return start(job, [sys.executable, "-P", "-m", "hasys", *arguments])
 
     def cancel(job: str) -> JobReport:

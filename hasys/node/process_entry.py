@@ -46,7 +46,7 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
     if role == ("store" if config.me.has_store else "agent"):
         from hasys.node.certificates import renewal
 
-        renewal.start_watcher(config, hasys_command(config, "cert", "keep"))
+        renewal.start_watcher(config, hasys_command(config, "cluster", "cert", "keep"))
     try:
         run(config)
     except HasysError:

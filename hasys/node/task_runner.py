@@ -15,6 +15,7 @@ from pathlib import Path
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
 from hasys.api.server.task_directory import START_SECONDS, TaskDirectory
 from hasys.config import CONFIG_VARIABLE
+from hasys.model.stored_commands import respell_arguments
 from hasys.model.task_states import CANCELLED, FAILED, JOIN_FILE_VARIABLE, RUNNING, SUCCEEDED
 from hasys.util import systemd
 from hasys.util.files import create_and_sync_file, memory_file
@@ -88,6 +89,7 @@ def _open_secrets(task: api.Task, stack: ExitStack) -> dict[str, int]:
 
 def _run_command(directory: TaskDirectory, task: api.Task, environment: dict[str, str]) -> int:
     environment = environment | {JOIN_FILE_VARIABLE: str(directory.join_file)}
+    arguments = respell_arguments(task.spec.arguments)
     for name, content in task.spec.files.items():
         create_and_sync_file(directory.work_dir / name, content)
     with (
@@ -102,7 +104,7 @@ def _run_command(directory: TaskDirectory, task: api.Task, environment: dict[str
         signal.signal(signal.SIGINT, signal.default_int_handler)
         # A task runs until it ends or the user cancels it.
         child = subprocess.Popen(  # noqa: TID251
-            [sys.executable, "-P", "-m", "hasys", *task.spec.arguments[:2], *options, *task.spec.arguments[2:]],
+            [sys.executable, "-P", "-m", "hasys", *arguments[:2], *options, *arguments[2:]],
             cwd=directory.work_dir, env=environment, stdin=stdin, stdout=stdout, stderr=stderr, process_group=0,
             pass_fds=tuple(secrets.values()),
         )  # fmt: skip

@@ -35,7 +35,7 @@ async def run(config: NodeConfig, name: str) -> None:
         result = pb.RunResult(exited=True)
         try:
             if IS_WINDOWS:
-                raise needs_linux("hasys rolling")
+                raise needs_linux("hasys cluster patch")
             handlers = jobs.get_handlers(config)
             reply = await asyncio.to_thread(run_step, operation.spec.command, handlers, as_answer=as_answer)
         except HasysError as error:
@@ -46,7 +46,9 @@ async def run(config: NodeConfig, name: str) -> None:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description="Run a step of 'hasys rolling' on a witness. For internal use only.")
+    parser = argparse.ArgumentParser(
+        description="Run a step of 'hasys cluster patch' on a witness. For internal use only."
+    )
     parser.add_argument("config", type=Path)
     parser.add_argument("operation")
     args = parser.parse_args()

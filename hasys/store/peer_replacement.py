@@ -14,7 +14,7 @@ from dataclasses import replace
 from hasys.api.schema.kinds import Resource, resource_kind, unwrap, unwrap_resource
 from hasys.api.schema.proofs import forget_node
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.api.schema.unfinished_commands import NAME_PREFIX, REPLACEMENT, replacement_remedy, replacement_subject
+from hasys.api.schema.unfinished_commands import NAME_PREFIX, replacement_remedy, replacement_subject
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.replacement_request import Replacement
@@ -23,6 +23,7 @@ from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.placement_records import Assignment
+from hasys.model.previous_release import REPLACEMENT_RECORD
 from hasys.placement.replicated_data import data_of, records_of
 from hasys.store.backup_restore import list_groups
 from hasys.store.leader.decision_writer import cluster_event
@@ -152,7 +153,9 @@ def _drain_until_prepared(state: store_pb2.Snapshot, peer: Member) -> None:
     if node is not None and (record is not None or (needs_software and not node.spec.drained)):
         node.spec.drained = True
         (record or records.add()).CopyFrom(
-            pb.UnfinishedCommand(name=name, command=REPLACEMENT, remedy=remedy, host=socket.gethostname(), since=now())
+            pb.UnfinishedCommand(
+                name=name, command=REPLACEMENT_RECORD, remedy=remedy, host=socket.gethostname(), since=now()
+            )
         )
 
 

@@ -18,8 +18,6 @@ from hasys.util.i18n_english_text_matching import TemplateMatcher
 
 CATALOG_PATH = Path(__file__).parents[1] / "locale" / "ko.mo"
 """The compiled catalog, which each build compiles from ``ko.po``."""
-LEGACY_CATALOG_PATH = CATALOG_PATH.with_name("ko_legacy.mo")
-"""The translations of the messages that versions without codes wrote."""
 PLACEHOLDER = re.compile(r"\{(\w+)(?:![rsa])?(?::[^{}]*)?\}")
 """Matches a placeholder of a template, with its optional conversion and format. The group is the argument's name."""
 TRANSLATED_ARGUMENTS = frozenset({"cause", "reason", "message", "error", "advice", "state", "phase", "role"})
@@ -36,12 +34,11 @@ _AMBIGUOUS_CODES = frozenset({"event.StartFailed", "object_wait.failed"})
 class Catalog:
     """The translations of one language, as read from a compiled catalog."""
 
-    def __init__(self, entries: Mapping[str, str], legacy_path: Path | None = None) -> None:
+    def __init__(self, entries: Mapping[str, str]) -> None:
         self.templates: dict[str, str] = {}
         """The English template of each code."""
         self._translations: dict[str, str] = {}
         self._labels: dict[str, str] = {}
-        self._legacy_path = legacy_path
         for key, translation in entries.items():
             code, is_coded, template = key.partition(_CONTEXT_SEPARATOR)
             if is_coded:
@@ -93,8 +90,7 @@ class Catalog:
             for code, template in self.templates.items()
             if code not in _AMBIGUOUS_CODES and _is_recognizable(template)
         }
-        legacy = _read_entries(self._legacy_path) if self._legacy_path else {}
-        return TemplateMatcher(legacy | current | self._labels)
+        return TemplateMatcher(current | self._labels)
 
 
 def _is_recognizable(template: str) -> bool:
@@ -121,4 +117,4 @@ def _read_entries(path: Path) -> dict[str, str]:
 @cache
 def korean_catalog() -> Catalog:
     """Return the catalog loaded from ``ko.mo``."""
-    return Catalog(_read_entries(CATALOG_PATH), LEGACY_CATALOG_PATH)
+    return Catalog(_read_entries(CATALOG_PATH))

@@ -1,7 +1,7 @@
 """Translate a message that arrived without a code, by matching its English text against templates.
 
-This is a compatibility path. It serves events and statuses that an older version wrote, and the two channels that have
-no room for codes: the guard's keep-alive datagrams, and the output of child processes.
+It serves the two channels that have no room for codes: the guard's keep-alive datagrams, and the output of child
+processes. Text that matches no current template, such as an event of a release without codes, stays in English.
 """
 
 import re

@@ -52,7 +52,7 @@ _SITE_ADDRESS_EXAMPLE = """\
 """
 _DNS_NAME_EXAMPLE = """\
 # One name for all these addresses, if your DNS server accepts dynamic updates. Otherwise, clients need them all:
-# hasys docs dns-names
+# hasys help dns-names
 #---
 #apiVersion: hasys/v1
 #kind: DnsName

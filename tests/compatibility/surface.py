@@ -19,8 +19,8 @@ from google.protobuf.descriptor_pb2 import (
     FileDescriptorProto,
 )
 
+from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import app
-from hasys.cli.renamed_options import RenamedChoice, accepted_spellings
 from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import ALL_METRICS
 
@@ -45,15 +45,18 @@ def current_surface() -> Surface:
 def _command_entries(path: str, command: click.Command) -> Entries:
     options = [parameter for parameter in command.params if isinstance(parameter, click.Option)]
     arguments = [parameter for parameter in command.params if isinstance(parameter, click.Argument)]
-    required = [_oldest_spelling(parameter) for parameter in options if parameter.required]
+    required = [max(parameter.opts, key=len) for parameter in options if parameter.required]
     required += [f"#{position}" for position, parameter in enumerate(arguments, 1) if parameter.required]
     yield f"command {path}", {"required": sorted(required)}
     for option in options:
         takes_value = not (option.is_flag or option.count)
-        for flag in accepted_spellings(option):
+        for flag in (*option.opts, *option.secondary_opts):
             yield f"option {path} {flag}", {"values": option.nargs if takes_value else 0, **_accepted_values(option)}
     for position, argument in enumerate(arguments, 1):
         yield f"argument {path} #{position}", _accepted_values(argument)
+    if isinstance(command, CommandWithForms):
+        for flag, form in command.forms.items():
+            yield from _command_entries(f"{path} {flag}", form.load())
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
@@ -62,17 +65,12 @@ def _command_entries(path: str, command: click.Command) -> Entries:
             yield from _command_entries(f"{path} {name}", child)
 
 
-def _oldest_spelling(option: click.Option) -> str:
-    return max(getattr(option, "former", option.opts), key=len)
-
-
 def _accepted_values(parameter: click.Parameter) -> Properties:
     properties: Properties = {}
     if parameter.multiple or parameter.nargs == -1:
         properties["repeatable"] = True
     if isinstance(parameter.type, click.Choice):
-        former = parameter.type.former.values() if isinstance(parameter.type, RenamedChoice) else ()
-        properties["choices"] = sorted(map(str, (*parameter.type.choices, *former)))
+        properties["choices"] = sorted(map(str, parameter.type.choices))
     return properties
 
 

@@ -11,7 +11,7 @@ from hasys.util import systemd
 
 ADOPTED = """\
 # hasys has taken over the service that this unit managed, and the two must not run together.
-# 'hasys adopt patroni --revert' hands the service back and removes this file.
+# 'hasys protect --from patroni --undo' hands the service back and removes this file.
 [Unit]
 ConditionPathExists=!{path}
 

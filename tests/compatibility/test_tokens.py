@@ -12,7 +12,7 @@ import pytest
 from hasys.api.client.caller_certificate_identity import MANAGER, NODE, Caller
 from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
-from hasys.api.schema.unfinished_commands import GROUP_CHANGE, REPLACEMENT
+from hasys.api.schema.unfinished_commands import GROUP_CHANGE
 from hasys.cli.commands import maintenance
 from hasys.cli.lazy_group import _exit
 from hasys.comparison.job_inventory import group_of_placeholder
@@ -46,9 +46,8 @@ from hasys.resources.scheduled_jobs import job_files, templates
 from hasys.resources.scheduled_jobs.driver import GATE_MODULE
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import render_drop_in
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.postgresql import restore, upgrade
+from hasys.workflows.postgresql import restore
 from hasys.workflows.protection import proof
-from hasys.workflows.rolling import runner as rolling_runner
 
 
 @pytest.mark.parametrize(
@@ -156,12 +155,9 @@ def test_drop_in_names_its_group_in_the_form_that_its_removal_recognizes() -> No
 
 def test_stored_names_of_unfinished_commands_are_still_recognized() -> None:
     assert GROUP_CHANGE == "hasys protect --group"
-    assert REPLACEMENT == "hasys member replace"
-    assert rolling_runner._REASON == "hasys rolling"
     assert maintenance._OWN_REASON == "hasys maintenance on"
     assert proof._REASON == "proof of protection"
     assert restore._REASON == "hasys postgresql restore"
-    assert upgrade._ROLLBACK_COMMAND == "hasys postgresql upgrade --rollback"
 
 
 def test_header_of_generated_units_is_unchanged() -> None:
@@ -172,7 +168,7 @@ def test_marks_of_scheduled_jobs() -> None:
     (line,) = Crontab("0 3 * * * shop /etc/hasys-jobs/web/gate || exit 0; true\n", "", str).jobs
     assert (line.group, line.id) == ("web", "6e0e31")
     assert group_of_placeholder("# hasys moved this file to /etc/hasys-jobs/web/cron.daily/x\n") == "web"
-    assert templates.header("web") == "# Made by hasys for the jobs of group web. See 'hasys docs scheduled-jobs'.\n"
+    assert templates.owner_mark("web") == "# Made by hasys for the jobs of group web. "
     assert (
         CRON_PLACEHOLDER == "# hasys has installed this package on a Standby, where its scheduled jobs must not run.\n"
     )

@@ -17,7 +17,7 @@ from hasys.cli import lazy_group
 from hasys.cli.help_format import examples_of
 from hasys.cli.output.printing import make_table, render_to_text, wrap_lines
 from hasys.model.advised_commands import find_commands, shell_word
-from hasys.model.former_names import FORMER_COMMANDS, FORMER_FLAGS
+from hasys.model.stored_commands import FORMER_COMMANDS, FORMER_FLAGS
 from tests.support.cli.command_parsing import usage_errors
 from tools.command_reference import walk_commands
 from tools.messages import ROOT, message_arguments, read_catalog

@@ -12,7 +12,6 @@ import pytest
 
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import app
-from hasys.cli.renamed_options import accepted_spellings
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from tests import ROOT
@@ -121,7 +120,7 @@ def _first_unknown_argument(args: list[str]) -> str:
     if isinstance(command, CommandWithForms):
         flag, args = command.select_form(args)
         command = command.forms[flag].load() if flag else command
-    valid_options = {name for parameter in command.params for name in accepted_spellings(parameter)}
+    valid_options = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
     own_args = args[: args.index("--")] if "--" in args else args
     options = [match[0] for arg in own_args if (match := re.match(r"--?[a-z][a-z-]*", arg.lstrip("[")))]
     return next((name for name in options if name not in valid_options | {"--help", "--context"}), "")

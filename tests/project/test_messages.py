@@ -9,7 +9,7 @@ from string import Formatter
 
 import pytest
 
-from hasys.util.i18n import CATALOG_PATH, LEGACY_CATALOG_PATH, PLACEHOLDER
+from hasys.util.i18n import CATALOG_PATH, PLACEHOLDER
 from tools.messages import ROOT, compile_catalog, find_messages, read_catalog
 
 USER_ERRORS = frozenset({
@@ -86,11 +86,10 @@ def test_catalog_has_a_checked_translation_of_every_message(messages, entries):
     assert {(message.code, message.template) for message in messages} ^ translated == set(), "run 'make korean'"
 
 
-@pytest.mark.parametrize("path", [CATALOG_PATH, LEGACY_CATALOG_PATH], ids=lambda path: path.name)
-def test_compiled_catalog_matches_its_source_and_is_packaged(path):
-    fresh = GNUTranslations(io.BytesIO(compile_catalog(read_catalog(path.with_suffix(".po")))))
-    assert GNUTranslations(io.BytesIO(path.read_bytes()))._catalog == fresh._catalog, "run 'make korean'"
-    assert f"locale/{path.name}" in (ROOT / "pyproject.toml").read_text()
+def test_compiled_catalog_matches_its_source_and_is_packaged():
+    fresh = GNUTranslations(io.BytesIO(compile_catalog(read_catalog(CATALOG_PATH.with_suffix(".po")))))
+    assert GNUTranslations(io.BytesIO(CATALOG_PATH.read_bytes()))._catalog == fresh._catalog, "run 'make korean'"
+    assert f"locale/{CATALOG_PATH.name}" in (ROOT / "pyproject.toml").read_text()
 
 
 def test_translation_has_the_placeholders_of_its_template(entries):

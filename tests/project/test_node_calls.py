@@ -7,7 +7,7 @@ import pytest
 from tests import ROOT
 
 CALLERS = {"workflows/node_calls.py", "cli/commands/run_command.py"}
-"""``hasys run`` passes a user's own command and its output through."""
+"""``hasys node exec`` passes a user's own command and its output through."""
 RULES = {
     "builds a Run operation": (
         r'(?<![=!])= ?[\w.]*OperationSpec\.(Type\.)?Run\b|\btype(=|": )("Run"|[\w.]+\.Run\b)|Value\("Run"\)',

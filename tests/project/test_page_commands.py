@@ -8,23 +8,22 @@ import pytest
 
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.main import COMMANDS
-from hasys.cli.renamed_options import accepted_spellings
 from tests import ROOT
 
 SOURCE = ROOT / "web/src"
-INSTALLERS = ("protect", "module install")
+INSTALLERS = ("protect", "protect --module")
 SHARED_OPTIONS = {
-    "components/KeptSandbox.tsx": ("drill",),
+    "components/KeptSandbox.tsx": ("doctor drill",),
     "form/NameFields.tsx": (*INSTALLERS, "new postgresql"),
-    "pages/backups/RestorePoint.tsx": ("data backups", "data restore", "drill"),
-    "pages/backups/TestDialog.tsx": ("drill",),
+    "pages/backups/RestorePoint.tsx": ("data backups", "data restore", "doctor drill"),
+    "pages/backups/TestDialog.tsx": ("doctor drill",),
     "pages/new/ModuleQuestions.tsx": ("protect", "module upgrade"),
-    "pages/new/ModuleUpload.tsx": ("module install", "module upgrade"),
+    "pages/new/ModuleUpload.tsx": ("protect --module", "module upgrade"),
     "pages/new/ProofFields.tsx": ("protect",),
     "pages/new/ProposalSteps.tsx": (*INSTALLERS, "module upgrade"),
     "pages/new/SiteAddressFields.tsx": INSTALLERS,
-    "pages/servers/JoinProgress.tsx": ("member add",),
-    "state/servers.ts": ("member add",),
+    "pages/servers/JoinProgress.tsx": ("node add",),
+    "state/servers.ts": ("node add",),
 }
 """The files with options for the command lines of other files. Each of these commands must accept all of them."""
 STYLE_FILES = {"Chart.tsx", "AnnotationTrack.tsx", "BackupTable.tsx", "GroupPicture.tsx", "Wallboard.tsx"}
@@ -71,7 +70,7 @@ def _resolve(words: list[str]) -> tuple[click.Command, list[str]]:
 
 
 def _options_of(command: click.Command) -> set[str]:
-    return {name for parameter in command.params for name in accepted_spellings(parameter)}
+    return {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
 
 
 def _parse(words: list[str], *, is_complete: bool) -> click.Command:

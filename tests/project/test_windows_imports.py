@@ -19,7 +19,6 @@ from hasys.cli import feature_table
 from hasys.cli.lazy_group import CommandWithForms, PartlyLazyGroup, TableGroup
 from hasys.cli.main import COMMANDS
 from hasys.cli.platform_support import LINUX_COMMANDS, POSIX_MODULES, WINDOWS_MODULES
-from hasys.model.former_names import current_spelling
 from hasys.workflows.feature_table import INSTALL_JOBS, INSTALL_SOFTWARE, TAKE_OVER
 from tests import ROOT
 from tests.proofs import proves
@@ -45,7 +44,7 @@ IMPORTED_LATER = (
 """The modules that these programs start as a process, or import inside a function."""
 LINUX_FUNCTIONS = {
     "hasys.linux": "callers reach these functions through hasys.portable, or only under systemd",
-    "hasys.config.state.rolling_plan": "there is a lock file only on a machine that runs 'hasys rolling'",
+    "hasys.config.state.rolling_plan": "there is a lock file only on a machine that runs 'hasys cluster patch'",
 }
 """The packages and modules in whose functions POSIX names are allowed."""
 POSIX_NAME = re.compile(
@@ -130,7 +129,7 @@ def _import_chains(roots: Iterable[str]) -> Iterator[tuple[str, str]]:
 
 def _command_modules() -> Iterator[str]:
     for name, entry in COMMANDS.items():
-        if current_spelling(name) not in LINUX_COMMANDS:
+        if name not in LINUX_COMMANDS:
             yield WINDOWS_MODULES.get(name, entry.module)
             if isinstance(group := entry.load(), PartlyLazyGroup):
                 yield from (module for sub, (module, _) in group.table.items() if f"{name} {sub}" not in LINUX_COMMANDS)

@@ -53,7 +53,7 @@ def test_ca_key_readable_by_others_is_refused(cluster_dir: Path) -> None:  # noq
 def test_renewed_key_is_private_and_leaves_no_temporary_file(hasys: Run, cluster_dir: Path) -> None:  # noqa: F811
     mask = os.umask(0)
     try:
-        assert hasys("cert", "renew", cluster_dir / "n1", "--ca", cluster_dir / "ca").exit_code == 0
+        assert hasys("cluster", "cert", "renew", cluster_dir / "n1", "--ca", cluster_dir / "ca").exit_code == 0
     finally:
         os.umask(mask)
     assert stat.S_IMODE((cluster_dir / "n1" / "node.key").stat().st_mode) == 0o600

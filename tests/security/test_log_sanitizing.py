@@ -106,7 +106,7 @@ def test_init_output_contains_no_secret(hasys: Run, tmp_path: Path) -> None:  # 
         "n2=127.0.0.2",
         "--witness",
         "w=127.0.0.3",
-        "--out",
+        "--save-to",
         out,
     )
     assert result.exit_code == 0, result.output

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.anyio
 
 
 def install_renewed(old: TlsFiles, new: TlsFiles) -> None:
-    """Replace the old files with the new ones, as ``hasys cert renew`` does."""
+    """Replace the old files with the new ones, as ``hasys cluster cert renew`` does."""
     for source, destination in ((new.key, old.key), (new.certificate, old.certificate)):
         temporary = destination.with_suffix(".draft")
         shutil.copy(source, temporary)

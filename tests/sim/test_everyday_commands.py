@@ -72,11 +72,16 @@ def test_off_ends_what_on_has_set_and_a_dry_run_changes_nothing(
     assert holds(cluster) == set()
 
 
+def hold_as_another_client(cluster: SimulatedCluster, hold: str, name: str) -> None:
+    cluster.operate(hold.title(), **{"node" if hold == "drain" else "group": name})
+
+
 @pytest.mark.parametrize(
     ("hold", "name", "code"), [("drain", "n1", "cli_maintenance.drained"), ("pause", "web", "cli_maintenance.paused")]
 )
-def test_script_with_former_names_keeps_its_hold(cluster: SimulatedCluster, hold: str, name: str, code: str) -> None:
-    assert has_message(run(cluster, f"{hold} {name}; maintenance on {name}; maintenance off {name}"), code)
+def test_hold_of_another_client_outlasts_the_mode(cluster: SimulatedCluster, hold: str, name: str, code: str) -> None:
+    hold_as_another_client(cluster, hold, name)
+    assert has_message(run(cluster, f"maintenance on {name}; maintenance off {name}"), code)
     assert holds(cluster) == {hold}
 
 
@@ -86,7 +91,9 @@ def test_unpaired_off_keeps_a_hold_that_on_has_not_set(
 ) -> None:
     on, off = f"maintenance on {name} {flag} --reason {'x' * 256}", f"maintenance off {name}"
     for earlier in ("status", on, f"{on}; {off}"):
-        assert f"'hasys {off} {flag}'" in run(cluster, f"{earlier}; {hold} {name}; {off}; {off}")
+        run(cluster, earlier)
+        hold_as_another_client(cluster, hold, name)
+        assert f"'hasys {off} {flag}'" in run(cluster, f"{off}; {off}")
         assert holds(cluster) == {hold}
         run(cluster, f"{off} {flag}")
         assert holds(cluster) == set()
@@ -100,7 +107,7 @@ def test_off_ends_an_evacuation_after_a_shutdown(cluster: SimulatedCluster) -> N
 
 
 def test_only_an_explicit_off_ends_the_drain_of_a_patch(cluster: SimulatedCluster) -> None:
-    cluster.must_run("drain", "n1", "--reason", runner._REASON)
+    cluster.must_run("maintenance", "on", "--evacuate", "n1", "--reason", runner._REASON)
     run(cluster, "maintenance off n1")
     assert holds(cluster) == {"drain"}
     run(cluster, "maintenance off n1 --evacuate")
@@ -159,7 +166,9 @@ def test_doctor_predicts_the_failover(cluster: SimulatedCluster) -> None:
     assert cluster.run("doctor", "web").exit_status == 1
 
 
-@pytest.mark.parametrize("command", ["pause web", "maintenance on web", "maintenance on n1", "stop web"])
+@pytest.mark.parametrize(
+    "command", ["maintenance on --failover-only web", "maintenance on web", "maintenance on n1", "stop web"]
+)
 def test_advice_of_doctor_restores_the_failover(cluster: SimulatedCluster, command: str) -> None:
     run(cluster, command)
     process = cluster.run("doctor", "web")
@@ -178,15 +187,15 @@ def test_doctor_suggests_a_mistyped_subcommand(cluster: SimulatedCluster) -> Non
 def test_data_status_extends_the_json_of_each_kind(cluster: SimulatedCluster) -> None:
     by_kind = {item.pop("kind"): item for item in json.loads(run(cluster, "data status db -o json"))}
     assert [by_kind["PostgreSQL"]] == json.loads(run(cluster, "postgresql status -o json"))
-    assert [by_kind["ReplicatedDirectory"]] == json.loads(run(cluster, "directory status -o json"))
-    assert run(cluster, "data status db/files") == run(cluster, "directory status files")
+    assert set(by_kind["ReplicatedDirectory"]) == {"group", "name", "copies"}
+    assert run(cluster, "data status db/files") == run(cluster, "data status files")
     assert has_message(cluster.run("data", "status", "web").terminal.getvalue(), "cli_data.not_found")
     assert cluster.run("data", "verify", "pg").exit_status == 1
 
 
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_status_states_a_lost_node_once(cluster: SimulatedCluster, is_paused: bool) -> None:
-    assert "down" not in run(cluster, "pause web; status" if is_paused else "status")
+    assert "down" not in run(cluster, "maintenance on web --failover-only; status" if is_paused else "status")
     lose(cluster, "n1")
     text = run(cluster, "status")
     assert has_message(text, "headline.lost" if is_paused else "headline.down_since", names="n1"), text
@@ -228,7 +237,7 @@ def test_status_without_a_majority_states_that_once(cluster: SimulatedCluster) -
 def test_piped_tables_of_get_keep_the_names_of_the_api(
     cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert {"COPIES", "n2:InStep"} <= set(run(cluster, "get postgresqls").split())
+    assert {"COPIES", "n2:InStep"} <= set(run(cluster, "config get postgresqls").split())
     monkeypatch.setattr("tests.support.cli.simulated_cluster._Terminal.isatty", lambda self: True)
-    text = run(cluster, "get postgresqls")
+    text = run(cluster, "config get postgresqls")
     assert all(term in text for term in ("REPLICAS", "n2:InSync"))

@@ -25,12 +25,12 @@ from hasys.cli.commands import member
 from hasys.cli.main import app
 from hasys.features.protect.workflow.jobs import hold_jobs
 from hasys.model.errors import Refused
-from hasys.model.former_names import current_spelling, respell_command_line
 from hasys.model.group_change import FileStamp
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
 from hasys.model.preparation import StandbyPlan
 from hasys.model.scheduled_jobs import Job, JobPlan
 from hasys.model.service_protection import Findings, Prerequisites, ServiceProfile, UnitProfile
+from hasys.model.stored_commands import respell_command_line
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_settings.layout import Layout, layout_of
@@ -42,7 +42,9 @@ from tests.support.cli.simulated_nodes import exited
 from tests.support.messages import has_message, pattern
 
 ADDRESS = "192.0.2.100/24"
-INSTALL = f"module install mariadb --group db --node n1 --node n2 --set address={ADDRESS} --set check-address=no --yes"
+INSTALL = (
+    f"protect --module mariadb --group db --node n1 --node n2 --set address={ADDRESS} --set check-address=no --yes"
+)
 PROTECT = f"protect mariadb --group db --node n2 --address {ADDRESS} --yes"
 PROTECT_MANAGER = f"manager protect --group db --node n2 --address {ADDRESS} --yes"
 ADD = "protect worker --group db --yes"
@@ -50,7 +52,7 @@ MERGE = "protect --group shop --merge db --yes"
 TWO_GROUPS = (f"{PROTECT} --no-module", "apply shop.yaml --wait")
 UPGRADE_DATABASE = "postgresql upgrade db --to 17 --yes"
 RESTORE_DATABASE = "postgresql restore db --name 'before the import' --yes"
-CREATE_VOLUME = "volume create data -g db --size 1G --mount /srv/data"
+CREATE_VOLUME = "data volume create data -g db --size 1G --mount /srv/data"
 SERVICE, DATABASE, TWO_SITES = (f"apply {name}.yaml --wait" for name in ("service", "database", "sites"))
 BACK_UP = "data backup db --repository /backup --yes"
 RESTORE = "data restore db --latest --yes"
@@ -98,56 +100,55 @@ SCENARIOS = {
     "postgresql restart": Scenario("postgresql restart db --yes", (DATABASE,)),
     "postgresql reload": Scenario("postgresql reload db", (DATABASE,)),
     "postgresql upgrade": Scenario(UPGRADE_DATABASE, (DATABASE,)),
-    "postgresql upgrade: rollback": Scenario("postgresql upgrade db --rollback --yes", (DATABASE, UPGRADE_DATABASE)),
+    "postgresql upgrade: rollback": Scenario("postgresql upgrade db --undo --yes", (DATABASE, UPGRADE_DATABASE)),
     "postgresql upgrade: finish": Scenario("postgresql upgrade db --finish --yes", (DATABASE, UPGRADE_DATABASE)),
-    "rolling": Scenario("rolling --yes --no-reboot --skip n3 --skip w --skip dr -- true", (SERVICE,)),
-    "leave": Scenario("leave --yes", (SERVICE,)),
-    "member include": Scenario("member include n3 db --yes", (SERVICE,)),
-    "member include: new site": Scenario("member include dr db --yes", (SERVICE,)),
-    "member remove": Scenario("member remove n2 --update-groups", (SERVICE,)),
-    "member replace": Scenario("member replace n1 n3 --address 192.0.2.3 --ca . --out .", (SERVICE,)),
+    "cluster patch": Scenario("cluster patch --yes --no-reboot --skip n3 --skip w --skip dr -- true", (SERVICE,)),
+    "node leave": Scenario("node leave --yes", (SERVICE,)),
+    "node include": Scenario("node include n3 db --yes", (SERVICE,)),
+    "node include: new site": Scenario("node include dr db --yes", (SERVICE,)),
+    "node remove": Scenario("node remove n2 --update-groups", (SERVICE,)),
+    "node replace": Scenario("node replace n1 n3 --address 192.0.2.3 --ca . --save-to .", (SERVICE,)),
     "config set": Scenario("config set db address=192.0.2.101", (f"{INSTALL} --set config=local",)),
     "config unset": Scenario("config unset db config", (f"{INSTALL} --set config=local",)),
-    "site move": Scenario("site move busan --stop-time 5s --yes", (TWO_SITES,)),
-    "site yield": Scenario("site yield --timeout 5s --yes", (TWO_SITES,)),
-    "volume create": Scenario(CREATE_VOLUME, (SERVICE,)),
-    "volume grow": Scenario("volume grow data --size 2G", (SERVICE, CREATE_VOLUME)),
+    "cluster site move": Scenario("cluster site move busan --stop-time 5s --yes", (TWO_SITES,)),
+    "cluster site yield": Scenario("cluster site yield --timeout 5s --yes", (TWO_SITES,)),
+    "data volume create": Scenario(CREATE_VOLUME, (SERVICE,)),
+    "data volume grow": Scenario("data volume grow data --size 2G", (SERVICE, CREATE_VOLUME)),
 }
 WITHOUT_SCENARIO = {
     "changes nothing in the cluster": """
-        config show,
-        backup, cert show, check, completion, data backups, demo, describe, directory status, docs, doctor, events, get,
-        help, history, import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs,
-        maintenance status, manager list, manager notifier export,
-        manager notifier list, manager notifier test, manager snapshot, member here,
-        member list, module check, module list, module new, module pack, module show, networks, new directory,
-        new mariadb, node inventory, ocf agents, ocf describe, policy show, postgresql backup list,
-        postgresql config show, postgresql slots, postgresql status, quarantine export, quarantine inspect,
-        quarantine list, site checklist, status, support, try, version, volume status, what-if, witness list""",
+        check, cluster backup, cluster cert show, cluster policy show, cluster site checklist, completion,
+        config get, config import hasys-v5, config import keepalived, config import pacemaker,
+        config import patroni, config import safekit, config show, data backups, data quarantine export,
+        data quarantine inspect, data quarantine list, data status, demo, describe, doctor, doctor monitor,
+        doctor networks, doctor support, doctor what-if, events, help, maintenance status, manager list,
+        manager notifier export, manager notifier list, manager notifier test, manager snapshot, module check,
+        module list, module new, module pack, module show, new directory, new mariadb, node here, node inventory,
+        node list, node logs, ocf agents, ocf describe, postgresql backup list, postgresql config show,
+        postgresql slots, postgresql status, status, version, witness list""",
     "stores one request, which the cluster carries out without the client": """
-        approve, cancel, diff, directory compare, drain, drill, edit, fence-confirm, maintenance off, maintenance on,
-        node restart-process, pause, policy set, policy undo, postgresql backup disable, postgresql backup run,
-        postgresql replication, replica rebuild, restart, resume, retry, run, site confirm, start, stop, switchover,
-        undrain""",
+        cancel, cluster policy set, cluster policy undo, cluster site confirm, config edit, data rebuild,
+        data verify, doctor diff, doctor drill, fence-confirm, maintenance off, maintenance on, manager approve,
+        node exec, node restart-process, postgresql backup disable, postgresql backup run, postgresql replication,
+        restart, retry, start, stop, switchover""",
     "stops nothing that it would have to start again": """
-        adopt, cert fetch-ca, cert issue, cert keep, cert renew, data downgrade, delete, directory relabel, failover,
-        init, invite,
-        manager ceiling, manager invite, manager join, manager link, manager notifier invite, manager notifier join,
-        manager notifier revoke, manager reset-second-factor, manager revoke, member add, new postgresql,
-        postgresql backup setup, postgresql config reset, postgresql config set, postgresql config share,
-        postgresql pooler, quarantine delete, resolve, uninstall, volume connect, volume remove, witness remove""",
+        cluster cert fetch-ca, cluster cert issue, cluster cert keep, cluster cert renew, config delete,
+        data downgrade, data quarantine delete, data volume connect, data volume remove, directory relabel,
+        failover, init, manager ceiling, manager invite, manager join, manager link, manager notifier invite,
+        manager notifier join, manager notifier revoke, manager reset-second-factor, manager revoke, new postgresql,
+        node add, node invite, node uninstall, postgresql backup setup, postgresql config reset,
+        postgresql config set, postgresql config share, postgresql pooler, resolve, witness remove""",
     "is a process, a front end of other commands, or one step of another command": """
-        quarantine resolve,
-        agent run, command-files, guard run, guard stand-in, health run, manager notifier run, manager run,
-        manager standby, menu, node backup-setup, node hand-over, node job, node run, node service, node volume,
-        store hold, store run, recover, telemetry run, top, witness run, witness serve""",
+        agent run, command-files, data quarantine resolve, guard run, guard stand-in, health run,
+        manager notifier run, manager run, manager standby, menu, node backup-setup, node hand-over, node job,
+        node run, node service, node volume, recover, store hold, store run, telemetry run, top, witness run,
+        witness serve""",
     "leaves each restart to systemd, an agent or the shared witness, which completes it without the client": """
-        install, join, manager alerts, manager install, manager notifier install,
-        volume verify, witness add, witness restart""",
+        install, join, manager alerts, manager install, manager notifier install, witness add, witness restart""",
     "disconnects only a replica that is unused and already out of sync, and can be repeated": """
-        volume resolve""",
+        data volume resolve""",
     "restarts the store itself; see test_renew.py, test_unfinished_restore.py and test_generations.py": """
-        renew, restore, site recover, upgrade""",
+        cluster restore, cluster site recover, node upgrade, renew""",
 }
 
 
@@ -164,8 +165,9 @@ def test_every_command_has_a_scenario_or_needs_none() -> None:
     listed = [name.strip() for names in WITHOUT_SCENARIO.values() for name in names.split(",")]
     listed += {name.partition(":")[0] for name in SCENARIOS}
     assert len(listed) == len(set(listed))
-    commands = {current_spelling(name.replace("data volume", "volume")) for name in list_commands()}
-    assert commands == set(map(current_spelling, listed)), "Add a command that has several steps to SCENARIOS."
+    assert set(list_commands()) == {name.partition(" --")[0] for name in listed}, (
+        "Add a command that has several steps to SCENARIOS."
+    )
 
 
 @pytest.fixture(autouse=True)
@@ -263,7 +265,7 @@ def prepared(scenario: Scenario) -> Iterator[SimulatedCluster]:
         cluster.nodes.starts_fail = scenario.starts_fail
         for backups in (server.backups for server in cluster.nodes.servers.values()):
             backups.has_room, backups.has_changed_programs = scenario.has_room, scenario.has_changed_programs
-        cluster.engine.competitor = "dr" if scenario.command.startswith("site yield") else ""
+        cluster.engine.competitor = "dr" if scenario.command.startswith("cluster site yield") else ""
         yield cluster
 
 
@@ -369,10 +371,12 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
             break
 
 
-@pytest.mark.parametrize("name", ["module install", "module upgrade", "protect", "site move", "site yield"])
+@pytest.mark.parametrize(
+    "name", ["module install", "module upgrade", "protect", "cluster site move", "cluster site yield"]
+)
 def test_sigterm_acts_like_ctrl_c(name: str) -> None:
     with prepared(SCENARIOS[name]) as cluster:
-        process = interrupt(cluster, SCENARIOS[name].command, "SIGTERM", 3 if name == "site move" else 2)
+        process = interrupt(cluster, SCENARIOS[name].command, "SIGTERM", 3 if name == "cluster site move" else 2)
         cluster.sleep(3)
         assert process.exit_status != 0
         assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
@@ -429,7 +433,10 @@ def test_restore_is_no_longer_advised_once_the_group_has_run_again() -> None:
 
 @pytest.mark.parametrize(
     ("name", "step", "remedy"),
-    [("site move", 4, "hasys start db; hasys start web"), ("site yield", 3, "hasys site yield n1")],
+    [
+        ("cluster site move", 4, "hasys start db; hasys start web"),
+        ("cluster site yield", 3, "hasys cluster site yield n1"),
+    ],
 )
 def test_site_remedy_is_advised_until_the_last_timed_stop_has_ended(name: str, step: int, remedy: str) -> None:
     with prepared(SCENARIOS[name]) as cluster:
@@ -499,7 +506,8 @@ def test_suspended_command_ends_if_another_has_taken_over(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize(
-    "name", ["protect", "unprotect", "module upgrade", "postgresql restore", "data restore", "apply", "site move"]
+    "name",
+    ["protect", "unprotect", "module upgrade", "postgresql restore", "data restore", "apply", "cluster site move"],
 )
 def test_recover_runs_the_remedy(name: str) -> None:
     scenario = SCENARIOS[name]
@@ -624,16 +632,16 @@ def test_confirmed_fix_is_not_applied_in_the_other_direction() -> None:
     with prepared(Scenario("", (SERVICE,))) as cluster:
         cluster.patch.setattr("hasys.features.protect.workflow.repair.plan_preparation", plan)
         cluster.patch.setattr("hasys.features.protect.workflow.repair.prepare_standbys", prepare := AsyncMock())
-        output = cluster.must_run("diff", "db", "--fix", "--dry-run", "-o", "json")
+        output = cluster.must_run("doctor", "diff", "db", "--fix", "--dry-run", "-o", "json")
         proposal = json.loads(output[output.index("{") :])
         assert proposal["standbySteps"] == {"n2": ["replace /etc/db.conf"]}
         for active, expected in (("n2", (1, 0)), ("n1", (0, 1))):
             cluster.must_run("switchover", "db", "--to", active)
-            process = cluster.run("diff", "db", "--fix", "--yes", "--expect", proposal["fingerprint"])
+            process = cluster.run("doctor", "diff", "db", "--fix", "--yes", "--expect", proposal["fingerprint"])
             assert (process.exit_status, prepare.await_count) == expected
 
 
-REINSTALL = "member replace n2 n2 --address 192.0.2.2 --ca . --out ."
+REINSTALL = "node replace n2 n2 --address 192.0.2.2 --ca . --save-to ."
 
 
 @pytest.mark.parametrize("was_drained", [False, True])
@@ -647,12 +655,12 @@ def test_reinstalled_node_takes_no_group_until_it_is_prepared(was_drained: bool)
             raise Refused("no mirror")
 
     seen: list[bool] = []
-    with prepared(Scenario("", (SERVICE, *["drain n2"] * was_drained))) as cluster:
+    with prepared(Scenario("", (SERVICE, *["maintenance on --evacuate n2"] * was_drained))) as cluster:
         cluster.patch.setattr("hasys.workflows.membership.node_preparation.install_software", install)
         assert cluster.run(*REINSTALL.split()).exit_status == 1
         assert cluster.run("switchover", "db", "--to", "n2").exit_status == 1
         remedies = [record["remedy"] for record in unfinished_commands(cluster)]
-        assert remedies == ["hasys member replace n2 n2 --address 192.0.2.2"] * (not was_drained)
+        assert remedies == ["hasys node replace n2 n2 --address 192.0.2.2"] * (not was_drained)
         process = cluster.run(*REINSTALL.split(), "--timeout", "5s")
         assert (seen, is_drained(), unfinished_commands(cluster)) == ([True, True], was_drained, [])
         if not was_drained:
@@ -666,7 +674,7 @@ def time_out_replacing(cluster: SimulatedCluster, node: str) -> list[str]:
     cluster.patch.setattr("hasys.cli.commands.member._print_join_instructions", lambda _: None)
     cluster.nodes.cut_power(node, boots=False)
     cluster.sleep(30)
-    command = f"member replace {node} {node} --address 192.0.2.{node[1]} --ca . --out . --timeout 5s".split()
+    command = f"node replace {node} {node} --address 192.0.2.{node[1]} --ca . --save-to . --timeout 5s".split()
     process = cluster.run(*command)
     assert process.exit_status == 4, process.terminal.getvalue()
     return command
@@ -700,7 +708,7 @@ def test_invitation_discards_a_proof_unless_it_has_failed(outcome: str, kept: li
 
 
 def test_machine_that_joins_after_the_timeout_is_drained_and_unproven() -> None:
-    with prepared(Scenario("", (SERVICE, "member include n3 db --yes"))) as cluster:
+    with prepared(Scenario("", (SERVICE, "node include n3 db --yes"))) as cluster:
         ref = record_proofs(cluster, n2="Passed", n3="Failed")
         command = time_out_replacing(cluster, "n2")
         cluster.nodes.leases.alive.add("n2")
@@ -714,10 +722,10 @@ def test_machine_that_joins_after_the_timeout_is_drained_and_unproven() -> None:
 
 
 def test_replacement_does_not_drain_a_lost_node_on_which_a_group_waits() -> None:
-    with prepared(Scenario("", (SERVICE, "drain n2"))) as cluster:
+    with prepared(Scenario("", (SERVICE, "maintenance on --evacuate n2"))) as cluster:
         cluster.nodes.cut_power("n1", boots=False)
         cluster.sleep(30)
-        process = cluster.run("member", "replace", "n1", "n1", "--address", "192.0.2.1", "--ca", ".", "--out", ".")
+        process = cluster.run("node", "replace", "n1", "n1", "--address", "192.0.2.1", "--ca", ".", "--save-to", ".")
         assert (process.exit_status, process.steps) == (1, [])
         assert "hasys switchover db" in process.terminal.getvalue()
 
@@ -725,7 +733,7 @@ def test_replacement_does_not_drain_a_lost_node_on_which_a_group_waits() -> None
 def test_abandoned_replacement_ends_with_the_membership() -> None:
     with prepared(Scenario("", (SERVICE,))) as cluster:
         time_out_replacing(cluster, "n2")
-        cluster.must_run("member", "remove", "n2", "--update-groups")
+        cluster.must_run("node", "remove", "n2", "--update-groups")
         assert unfinished_commands(cluster) == []
 
 
@@ -763,7 +771,7 @@ def test_deletion_names_the_holds_that_stay(other: str) -> None:
         if other == "is down":
             cluster.nodes.cut_power("n1", boots=False)
             cluster.sleep(60)
-        assert "warning: n2 keeps a hold" in cluster.must_run("delete", "group", "db", "--no-wait")
+        assert "warning: n2 keeps a hold" in cluster.must_run("config", "delete", "group", "db", "--no-wait")
 
 
 def test_deletion_and_uninstall_name_the_command_that_gives_the_jobs_back(tmp_path: Path) -> None:
@@ -779,11 +787,11 @@ def test_deletion_and_uninstall_name_the_command_that_gives_the_jobs_back(tmp_pa
         cluster.patch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=False))
         cluster.patch.setattr("hasys.cli.commands.uninstall.install", lambda **_: None)
         cluster.patch.setattr("hasys.reconciler.cluster.persistent_object_cache.read_objects", lambda _: [])
-        assert "'hasys unprotect db'" in cluster.must_run("delete", "group", "db")
+        assert "'hasys unprotect db'" in cluster.must_run("config", "delete", "group", "db")
         assert cluster.run("unprotect", "db", "--yes").exit_status == 1  # This machine has no gate.
         Path("db").mkdir()
         Path("db/gate").touch()
-        assert "'hasys unprotect db'" in cluster.must_run("uninstall", "--yes")
+        assert "'hasys unprotect db'" in cluster.must_run("node", "uninstall", "--yes")
         assert cluster.run("unprotect", "db", "--dry-run").steps == []
         process = cluster.run("unprotect", "db", "--yes")
         releases = [step.spec for step in process.steps if "release-jobs" in step.spec.command]

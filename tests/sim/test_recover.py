@@ -49,7 +49,10 @@ def test_stopped_group_starts_only_if_named_and_confirmed(cluster: SimulatedClus
     assert holder(cluster) == "n2"
 
 
-@pytest.mark.parametrize("hold", ["pause db", "drain n2", "maintenance on db", "maintenance on n2"])
+@pytest.mark.parametrize(
+    "hold",
+    ["maintenance on --failover-only db", "maintenance on --evacuate n2", "maintenance on db", "maintenance on n2"],
+)
 def test_forgotten_hold_does_not_keep_the_service_down(cluster: SimulatedCluster, hold: str) -> None:
     cluster.must_run(*hold.split())
     lose(cluster, "n1")
@@ -61,7 +64,7 @@ def test_forgotten_hold_does_not_keep_the_service_down(cluster: SimulatedCluster
 
 def test_broken_service_is_reported_and_starts_once_repaired(cluster: SimulatedCluster) -> None:
     cluster.must_run("stop", "db")
-    cluster.must_run("pause", "db")
+    cluster.must_run("maintenance", "on", "--failover-only", "db")
     cluster.nodes.starts_fail = True
     failed = cluster.run("recover", "db", "--yes", "--accept-loss")
     assert failed.exit_status == 1, failed.terminal.getvalue()
@@ -73,7 +76,7 @@ def test_broken_service_is_reported_and_starts_once_repaired(cluster: SimulatedC
 
 @pytest.mark.parametrize("consent", ["flag", "fingerprint", "terminal"])
 def test_outdated_replica_needs_more_than_yes(cluster: SimulatedCluster, consent: str) -> None:
-    cluster.must_run("pause", "db")
+    cluster.must_run("maintenance", "on", "--failover-only", "db")
     lose(cluster, "n1")
     harmless = json.loads(cluster.must_run("recover", "--dry-run", "-o", "json"))["fingerprint"]
     with cluster.nodes.editing(Ref("Group", "", "db")) as status:

@@ -45,7 +45,7 @@ def create_members(parent: Path) -> Path:
     """Create the directories of the nodes n1 and n2 and of the witness w, and return the directory that has them."""
     directory = parent / "shop"
     members = ("--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--witness", "w=127.0.0.3")
-    _python("-m", "hasys", "init", "--cluster", "shop", *members, "--out", str(directory))
+    _python("-m", "hasys", "init", "--cluster", "shop", *members, "--save-to", str(directory))
     for config in directory.glob("*/node.yaml"):
         config.write_text(f"{config.read_text('utf-8')}\nrunDir: {parent}/run-{config.parent.name}\n", "utf-8")
     return directory

@@ -24,7 +24,6 @@ from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url, write_file
 
 from hasys.cli.manual import search, vocabulary
-from hasys.cli.manual.former_names import FORMER_PAGE_NAMES
 
 log = logging.getLogger("mkdocs.hooks.manual")
 
@@ -181,7 +180,6 @@ def on_post_build(config: MkDocsConfig) -> None:
     (site / "search/search_index.json").write_text(index, "utf-8")
     script = f"var __index = {index};\nvar __searchWorker = {json.dumps(source)};\n"
     (site / "search/search_index.js").write_text(script, "utf-8")
-    _write_redirects(site)
 
 
 def build_search_index(docs: Path) -> dict[str, Any]:
@@ -212,15 +210,6 @@ def build_search_index(docs: Path) -> dict[str, Any]:
         "separator": r"[\s\-]+",  # The theme splits the query with it to highlight the words on a page.
     }
     return {"config": settings, "docs": sections}
-
-
-def _write_redirects(site: Path) -> None:
-    """Let bookmarks and the links in old alerts lead to the pages that have replaced theirs."""
-    for former, current in FORMER_PAGE_NAMES.items():
-        if (site / f"{current}.html").exists() and not (path := site / f"{former}.html").exists():
-            url = get_relative_url(f"{current}.html", f"{former}.html")
-            page = f'<!doctype html><meta http-equiv="refresh" content="0; url={url}"><a href="{url}">{current}</a>\n'
-            write_file(page.encode(), str(path))
 
 
 def _links(config: MkDocsConfig) -> RepositoryLinks:

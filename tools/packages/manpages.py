@@ -12,7 +12,6 @@ from click.shell_completion import get_completion_class
 from hasys.cli.help_format import examples_of, wrap_example
 from hasys.cli.main import COMMANDS, app
 from hasys.cli.witness import EXAMPLE, USAGE
-from hasys.model.former_names import current_spelling
 from tools.command_reference import walk_commands
 
 _COMPLETION_PATHS = {
@@ -41,9 +40,7 @@ def write(share: Path, version: str, epoch: int) -> None:
 def _render_pages() -> dict[str, str]:
     root = click.Context(app, info_name="hasys")
     rows = "".join(
-        f".TP\n\\fBhasys\\-{_escape(name)}\\fR(1)\n{_escape(lazy.summary)}\n"
-        for name, lazy in COMMANDS.items()
-        if lazy.section
+        f".TP\n\\fBhasys\\-{_escape(name)}\\fR(1)\n{_escape(lazy.summary)}\n" for name, lazy in COMMANDS.items()
     )
     summary = "keeps a service running when its server dies"
     pages = {
@@ -52,8 +49,7 @@ def _render_pages() -> dict[str, str]:
     for name, lazy in COMMANDS.items():
         command = lazy.load()
         context = click.Context(command, info_name=name, parent=root)
-        summary = lazy.summary if lazy.section else f"former name of hasys {current_spelling(name)}"
-        pages[f"hasys-{name}"] = _render_page(f"hasys-{name}", summary, command, context) + _render_footer("hasys")
+        pages[f"hasys-{name}"] = _render_page(f"hasys-{name}", lazy.summary, command, context) + _render_footer("hasys")
     usage = USAGE.removeprefix("usage: ")
     witness = ".SH NAME\nhasys\\-witness \\- the witness of a cluster as one process\n"
     witness += f".SH SYNOPSIS\n{_escape(usage)}\n.SH DESCRIPTION\n"

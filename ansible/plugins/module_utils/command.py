@@ -31,7 +31,7 @@ class Hasys:
         if context := self._module.params.get("context"):
             return not os.path.exists(context)
         settings = os.environ.get("HASYS_CONTEXT") or os.path.expanduser("~/.config/hasys/client.yaml")
-        return not os.path.exists(settings) and not self.run_json("member", "here")["members"]
+        return not os.path.exists(settings) and not self.run_json("node", "here")["members"]
 
     def run_json(self, *args: str, stdin: str = "") -> dict[str, Any]:
         """Run a command and return its parsed JSON output."""
@@ -56,5 +56,5 @@ class Hasys:
 
     def find_local_member(self, cluster: str) -> dict[str, Any] | None:
         """Return this host's member of the given cluster, or None."""
-        members = self.run_json("member", "here")["members"]
+        members = self.run_json("node", "here")["members"]
         return next((member for member in members if member["cluster"] == cluster), None)

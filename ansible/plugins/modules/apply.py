@@ -93,7 +93,7 @@ def main() -> None:
     if params["state"] == "present":
         args = ["apply", *(["--prune"] if params["prune"] else []), *(["--wait"] if params["wait"] else [])]
     else:
-        args = ["delete", "--ignore-not-found", *([] if params["wait"] else ["--no-wait"])]
+        args = ["config", "delete", "--ignore-not-found", *([] if params["wait"] else ["--no-wait"])]
     args += ["-f", "-", "--timeout", params["timeout"], *(["--dry-run"] if module.check_mode else [])]
     result = hasys.run_json(*args, stdin=text)
     changed = [item for item in result["objects"] if item["action"] != "unchanged"]

@@ -153,7 +153,7 @@ def _get_cluster_dir(module: AnsibleModule) -> str:
 def _list_members(module: AnsibleModule, hasys: Hasys) -> list[dict[str, Any]] | None:
     """Return the members of the existing cluster, or None if they are unknown because there is no majority."""
     status, output, error = hasys.try_run(
-        "--context", _get_cluster_dir(module) + "/client", "member", "list", "-o", "json"
+        "--context", _get_cluster_dir(module) + "/client", "node", "list", "-o", "json"
     )
     if status:
         module.warn(f"cannot list the members of {module.params['name']}: {error}")
@@ -189,7 +189,7 @@ def _build_init_args(params: dict[str, Any]) -> list[str]:
 
 
 def _build_add_args(member: dict[str, Any]) -> list[str]:
-    args = ["member", "add", member["name"], "--role", member["role"], "--address", ",".join(member["addresses"])]
+    args = ["node", "add", member["name"], "--role", member["role"], "--address", ",".join(member["addresses"])]
     return [*args, *(["--site", member["site"]] if member["site"] else [])]
 
 

@@ -53,7 +53,7 @@ def main() -> None:
         argument_spec={"name": {"type": "str", "required": True}, "context": CONTEXT}, supports_check_mode=True
     )
     hasys, name = Hasys(module), module.params["name"]
-    token = "" if module.check_mode else hasys.run_json("invite", name)["tokens"][name]
+    token = "" if module.check_mode else hasys.run_json("node", "invite", name)["tokens"][name]
     module.exit_json(changed=True, token=token)
 
 

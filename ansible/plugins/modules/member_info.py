@@ -47,7 +47,7 @@ def main() -> None:
         module.exit_json(changed=False, version="", members=[])
     hasys = Hasys(module)
     version = hasys.run("--version").split()[-1]
-    module.exit_json(changed=False, version=version, members=hasys.run_json("member", "here")["members"])
+    module.exit_json(changed=False, version=version, members=hasys.run_json("node", "here")["members"])
 
 
 if __name__ == "__main__":

@@ -3,16 +3,16 @@
 from collections.abc import Callable, Iterable, Iterator
 
 from hasys.model.coded_messages import concat, msg, verbatim
-from hasys.model.former_names import respell_command_line
 from hasys.model.placement_records import Phase
+from hasys.model.stored_commands import respell_command_line
 from hasys.v1 import objects_pb2 as pb
 
 NAME_PREFIX = "unfinished-"
 """Distinguishes the name of a record from that of an operation."""
 GROUP_CHANGE = "hasys protect --group"
 """The ``command`` of every change of a group's parts. It is stored, so it must not change."""
-REPLACEMENT = "hasys member replace"
-"""The ``command`` of the record that keeps a new machine drained until it is prepared. It is stored too."""
+REPLACEMENT = "hasys node replace"
+"""The command whose record keeps a new machine drained until it is prepared."""
 NEW_DATA_LABEL = "new-data-on"
 """The label of a group that names the only node known to have the data which an unfinished change adds."""
 HEARTBEAT_SECONDS = 2.0
@@ -27,6 +27,10 @@ def replacement_subject(node: str) -> str:
 
 def replacement_remedy(node: str, addresses: Iterable[str]) -> str:
     return f"{REPLACEMENT} {node} {node} --address {','.join(addresses)}"
+
+
+def is_replacement(record: pb.UnfinishedCommand) -> bool:
+    return respell_command_line(record.command) == REPLACEMENT
 
 
 def is_claimed(record: pb.UnfinishedCommand) -> bool:
@@ -56,7 +60,7 @@ def is_obsolete(record: pb.UnfinishedCommand, group: pb.Group | None) -> bool:
 def has_expired(record: pb.UnfinishedCommand, objects: Iterable[pb.Object]) -> bool:
     """Return whether the record's ``expiry`` has come. ``objects`` are all groups."""
     groups = {obj.group.metadata.name: obj.group for obj in objects}
-    if record.command == REPLACEMENT:  # A member that has left its groups needs no preparation.
+    if is_replacement(record):  # A member that has left its groups needs no preparation.
         subjects = (replacement_subject(node.name) for group in groups.values() for node in group.spec.nodes)
         return record.interrupted and record.name.removeprefix(NAME_PREFIX) not in subjects
     if record.expiry == record.TimedStopsEnded:
@@ -74,7 +78,7 @@ def records_to_show(
         if not (cluster.status.heir or has_expired(record, list_objects("Group"))):
             shown = pb.UnfinishedCommand()
             shown.CopyFrom(record)
-            shown.undo = ""
+            shown.undo, shown.remedy = "", respell_command_line(record.remedy)
             yield shown
 
 

@@ -21,7 +21,7 @@ from hasys.api.server.resources_service import retry_write_on_errors
 from hasys.model.coded_messages import msg
 from hasys.model.command_limits import MAX_RECORDS_BYTES
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
-from hasys.model.former_names import respell_command_line
+from hasys.model.stored_commands import respell_command_line
 from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2

@@ -15,8 +15,8 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
-from hasys.model.former_names import with_former_words
 from hasys.model.log_format import escape_unprintable
+from hasys.model.stored_commands import respell_arguments
 from hasys.model.task_states import RUNNING, SUCCEEDED, WAITING, describe_not_waiting
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
@@ -24,9 +24,7 @@ from hasys.v1 import api_pb2 as api
 _POLL_SECONDS = 0.3
 _MAX_SILENCE_SECONDS = 600.0
 """How long to follow a task whose node does not respond. Some tasks restart the node's processes."""
-_COMMANDS_WITH_SECRET_RESULTS = frozenset(
-    ("backup", "cert", "config", "data", "invite", "manager", "member", "quarantine", "run", "--exec")
-)
+_COMMANDS_WITH_SECRET_RESULTS = frozenset(("backup", "cert", "config", "data", "manager", "node", "--exec"))
 
 
 @click.command()
@@ -87,18 +85,23 @@ def describe(task: api.Task) -> Iterator[str]:
         yield from _quote("\n".join(difference))
     yield msg("cli_approve.command", "Runs as root on {node}: {command}", node=task.node, command=_command_line(task))
     yield from _describe_data_risks(task.spec)
-    if _COMMANDS_WITH_SECRET_RESULTS.intersection(with_former_words(task.spec.arguments)):
+    if _COMMANDS_WITH_SECRET_RESULTS.intersection(_words_of(task.spec)):
         yield msg(
             "cli_approve.secret_results",
             "WARNING: the web manager receives the result, which can contain keys, tokens or the data of a service.",
         )
-    if {"protect", "--client"} <= with_former_words(task.spec.arguments):
+    if {"protect", "--client"} <= _words_of(task.spec):
         yield msg("cli_approve.runs_client", "WARNING: the command after --client runs as root, even with --dry-run.")
+
+
+def _words_of(spec: api.TaskSpec) -> set[str]:
+    """Return the words of the command as it will run, without ``=VALUE``."""
+    return {argument.partition("=")[0] for argument in respell_arguments(spec.arguments)}
 
 
 def _describe_data_risks(spec: api.TaskSpec) -> Iterator[str]:
     """Yield the consequences of a ``hasys data`` command that its harmless name could hide."""
-    words = with_former_words(spec.arguments)
+    words = _words_of(spec)
     chooses_repository = spec.secrets or words & {"--repository", "--passphrase-file", "--secret-file"}
     if {"data", "backup"} <= words and chooses_repository:
         yield msg(
@@ -107,7 +110,7 @@ def _describe_data_risks(spec: api.TaskSpec) -> Iterator[str]:
             "repository, where the requester can read them. Approve only if you know the repository and would trust "
             "the requester as root.",
         )
-    if {"data", "backup"} <= words and words & {"--off", "--every", "--keep", "--no-append-only"}:
+    if {"data", "backup"} <= words and words & {"--disable", "--every", "--keep", "--no-append-only"}:
         yield msg(
             "cli_approve.changes_backups",
             "WARNING: these settings decide whether backups are taken, and when the existing ones are deleted.",
@@ -118,7 +121,7 @@ def _describe_data_risks(spec: api.TaskSpec) -> Iterator[str]:
             "WARNING: a restore from this repository installs its settings and programs, which run as root. Approve "
             "only if you know who can write to the repository.",
         )
-    if {"data", "restore", "--out"} <= words:
+    if {"data", "restore", "--save-to"} <= words:
         yield msg(
             "cli_approve.writes_copy", "WARNING: root writes the service's files to the directory after --save-to."
         )
@@ -139,7 +142,7 @@ def _diff_with_base(spec: api.TaskSpec) -> list[str]:
 
 
 def _command_line(task: api.Task) -> str:
-    return escape_unprintable(shlex.join(["hasys", *task.spec.arguments]))
+    return escape_unprintable(shlex.join(["hasys", *respell_arguments(task.spec.arguments)]))
 
 
 def _quote(text: str) -> Iterator[str]:

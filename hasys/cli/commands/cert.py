@@ -21,7 +21,6 @@ from hasys.cli.manager_rights import is_interactive
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
 from hasys.cli.output_translation import echo, translate
-from hasys.cli.renamed_options import renamed_option
 from hasys.config import DNS_LABEL, Member, NodeConfig
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.model.certificate_names import FIXED
@@ -295,10 +294,9 @@ def keep(path: Path) -> None:
 
 @cert.command(short_help="Issue a client certificate for a user or an administrator.")
 @click.argument("name")
-@renamed_option(
+@click.option(
     "--user",
     "person",
-    former="--person",
     is_flag=True,
     help="Issue a user certificate, which has only the permissions that Access objects grant to NAME (the default).",
 )
@@ -307,10 +305,9 @@ def keep(path: Path) -> None:
 @click.option("--days", type=click.IntRange(1, 3650), metavar="N",
               help="End the certificate after N days. Default: it renews itself while it is in use.")  # fmt: skip
 @_CA_OPTION
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     required=True,
     type=click.Path(path_type=Path),
     metavar="DIR",

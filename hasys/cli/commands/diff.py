@@ -36,7 +36,6 @@ from hasys.workflows.comparison import refresh_comparison
 @click.option("-y", "--yes", is_flag=True, help="With --fix: do not ask for confirmation.")
 @expect_option
 @output_option("table", "json")
-@click.option("--json", "as_json", is_flag=True, hidden=True)
 @context_option
 def diff(
     group: str,
@@ -49,7 +48,6 @@ def diff(
     yes: bool,
     expect: str,
     output: str,
-    as_json: bool,
 ) -> None:
     """Show how the other nodes of GROUP differ from its Active.
 
@@ -72,7 +70,7 @@ def diff(
     if (dry_run or yes or expect) and not fix:
         raise click.UsageError(msg("cli_diff.fix_required", "--dry-run, --yes and --expect apply only to --fix"))
     if fix:
-        with report_proposal("json" if as_json else output, expect, dry_run=dry_run) as report:
+        with report_proposal(output, expect, dry_run=dry_run) as report:
             FIX_DIFFERENCES.require()(group, report, yes, dry_run)
     if dry_run:
         return
@@ -90,7 +88,7 @@ def diff(
         return await cluster.accept_differences(request)
 
     response = run_with_client(fetch)
-    if as_json or output == "json":
+    if output == "json":
         print_json(_response_json(response))
         return
     if response.differences:

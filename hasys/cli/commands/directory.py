@@ -1,23 +1,18 @@
-"""The ``hasys directory`` commands, which show and verify the replicas of replicated directories."""
+"""The ``hasys directory`` group, and the part of ``hasys data status`` and ``verify`` that concerns directories."""
 
 from collections.abc import Iterator, Sequence
 from functools import partial
 
 import click
 
-from hasys.api.schema.json_output import replica_json
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.api.schema.replica_progress import describe_verification
-from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
-from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.lazy_group import PartlyLazyGroup
-from hasys.cli.name_completion import CompletedNameParam
 from hasys.cli.output.printing import (
     TimeFormatter,
     make_time_formatter,
-    output_option,
-    print_json,
     print_message,
     print_table,
 )
@@ -41,55 +36,8 @@ def directory() -> None:
     """
 
 
-@directory.command(hidden=True)
-@click.argument("name", type=CompletedNameParam("ReplicatedDirectory", "directory"), default="", metavar="[GROUP/]NAME")
-@output_option("table", "json")
-@context_option
-def status(name: str, output: str) -> None:
-    """Show the state of each replica.
-
-    Lists which replicas are in sync, since when, and how much data remains to be sent. Without NAME, all replicated
-    directories are shown.
-    """
-
-    async def fetch_directories(cluster: ClusterClient) -> Sequence[tuple[str, api.ResourceView]]:
-        return [(group.name, resource_view) for group, resource_view in _find_directories(await cluster.status(), name)]
-
-    directories = run_with_client(fetch_directories)
-    if output == "json":
-        print_json([
-            {"group": group, "name": resource_view.name,
-             "copies": [replica_json(replica) for replica in resource_view.copies]}
-            for group, resource_view in directories
-        ])  # fmt: skip
-    elif directories:
-        print_replicas(directories)
-    else:
-        print_message(
-            msg(
-                "cli_directory.none",
-                "no replicated directories; 'hasys protect UNIT' replicates the data of a service, and "
-                "'hasys new directory' any other directory",
-            )
-        )
-
-
-@directory.command(hidden=True)
-@click.argument("name", type=CompletedNameParam("ReplicatedDirectory", "directory"), metavar="[GROUP/]NAME")
-@click.option(
-    "--timeout",
-    type=DurationParam(),
-    metavar="DURATION",
-    help="How long to wait for the comparison to finish. Default: as long as it makes progress.",
-)
-@context_option
 def compare(name: str, timeout: float | None) -> None:
-    """Verify that all replicas have the same content.
-
-    Reads all data on every server while the directory stays in use. A replica that differs is dropped from the in-sync
-    set and repaired, and the command exits with status 1. The comparison keeps to the directory's compareLimit, but
-    does not wait for its compareHours. It continues if you interrupt the command.
-    """
+    """Verify that all replicas of the directory ``GROUP/NAME`` have the same content, for ``hasys data verify``."""
 
     async def run_comparison(cluster: ClusterClient) -> str:
         group, resource_view = _find_directories(await cluster.status(), name)[0]
@@ -103,7 +51,7 @@ def compare(name: str, timeout: float | None) -> None:
                     state=resource_view.state,
                 )
             )
-        reason = f"hasys directory compare {name}"
+        reason = f"hasys data verify {name}"
         try:
             async with reporting_progress(cluster, group.name, partial(echo, err=True)):
                 return await compare_replicas(cluster, group.name, resource_view.node, reason, timeout)

@@ -1,14 +1,12 @@
-"""Prints and searches the installed manual, for ``hasys help`` and under the former name ``docs``."""
+"""Prints and searches the installed manual for ``hasys help``."""
 
 import os
 import sys
-from dataclasses import replace
 from pathlib import Path
 from shutil import get_terminal_size
 
 import click
 
-from hasys.cli.manual.former_names import FORMER_PAGE_NAMES
 from hasys.cli.manual.search import Index, Section, has_hangul, split_pages
 from hasys.cli.output.markdown import reflow_markdown
 from hasys.cli.output_translation import is_korean_selected, translate
@@ -19,8 +17,6 @@ PACKAGE_DIR = Path(__file__).parents[2]
 _DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}
 _SUFFIXES = (".md", ".yaml", ".json")
 _SEARCH_PATH = ("guides", "advanced", "concepts", "reference")
-_HEADINGS_PER_PAGE = 4
-_PAGES_PER_HINT = 3
 _PAGES_PER_SEARCH = 8
 _BEST_SECTIONS = 3
 """A search lists this many sections wherever they are, and then the best one of each further page."""
@@ -42,17 +38,13 @@ def resolve_page(name: str) -> str | None:
     """Return the page that ``name`` refers to, or None.
 
     The candidates are, in order: the page of that name, the table of contents of the directory of that name, the page
-    with that name in one of the administrators' directories, the page that formerly had that name, and the only page
-    whose current or former name ends with ``name``.
+    with that name in one of the administrators' directories, and the only page whose name ends with ``name``.
     """
-    pages = {page: page for page in list_pages()}
+    pages = list_pages()
     for candidate in (name, f"{name}/README", *(f"{directory}/{name}" for directory in _SEARCH_PATH)):
         if candidate in pages:
             return candidate
-    for candidate in (*(f"{directory}/{name}" for directory in ("tutorial", *_SEARCH_PATH)), name, f"{name}/README"):
-        if candidate in FORMER_PAGE_NAMES:
-            return FORMER_PAGE_NAMES[candidate]
-    matches = {page for known, page in (pages | FORMER_PAGE_NAMES).items() if known.endswith(f"/{name}")}
+    matches = [page for page in pages if page.endswith(f"/{name}")]
     return matches.pop() if len(matches) == 1 else None
 
 
@@ -111,54 +103,10 @@ def _select_translation(requested: str, page: str) -> str:
     return korean if is_wanted and _page_path(korean).exists() else page
 
 
-def _find_headings(words: str, page: str) -> list[str]:
-    """Return the headings of a page that match ``words`` best, in the order of the page."""
-    sections = list(split_pages({page: _page_path(page).read_text("utf-8")}))[1:]
-    headings = [replace(section, page_title="", text="") for section in sections]
-    found = Index(headings, korean=page.startswith("ko/")).search(words)[:_HEADINGS_PER_PAGE]
-    return [section.heading for section in headings if section in found]
-
-
-def _former_name_hint(requested: str, page: str) -> str:
-    """Return the lines that point to the subject if a word led to ``page`` only as its former name, or else ""."""
-    if "/" in requested or requested in page.split("/"):
-        return ""
-    lines = [msg("cli_docs.former_name", "{term!r} is a former name of the page {page}", term=requested, page=page)]
-    if headings := _find_headings(requested, _select_translation(requested, page)):
-        lines.append(msg("cli_docs.see_sections", "see its sections: {headings}", headings="; ".join(headings)))
-    if requested == "health":
-        lines.append(
-            msg(
-                "cli_docs.health_hint",
-                "for the cluster's health, run 'hasys status'; for health checks, run 'hasys help own-program'",
-            )
-        )
-    else:
-        pages = dict.fromkeys(section.page for section in _open_index(requested).search(requested))
-        if others := [other for other in pages if other != page][:_PAGES_PER_HINT]:
-            lines.append(msg("cli_docs.see_also", "see also: {pages}", pages=", ".join(others)))
-    return "".join(f"{translate(line, err=True)}\n" for line in lines)
-
-
-def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    return [name for name in list_pages() if name.startswith(incomplete)]
-
-
-@click.command()
-@click.argument("page", default="README", shell_complete=_complete_page)
-@click.option("--list", "listed", is_flag=True, help="List the names of all pages and examples.")
-def docs(page: str, listed: bool) -> None:
-    """Print a page of the manual or an example.
-
-    Without PAGE, prints the table of contents. If no page is named PAGE, lists the pages and sections that contain
-    that word, best match first.
-    """
-    if listed:
-        click.echo("\n".join(list_pages()))
-        return
+def print_page(page: str) -> None:
+    """Print a page or an example. If none has that name, list the sections that match it, or raise ``NotFound``."""
     requested = page.removeprefix("docs/").removesuffix(".md").strip("/")
     name = resolve_page(requested)
-    hint = "" if name is None else _former_name_hint(requested, name)
     if name is not None:
         path = _page_path(_select_translation(requested, name))
         text = path.read_text("utf-8")
@@ -171,7 +119,6 @@ def docs(page: str, listed: bool) -> None:
             )
         )
     if sys.stdout.isatty():
-        click.echo_via_pager(f"{hint}\n{text}" if hint else text)  # The pager would hide standard error.
+        click.echo_via_pager(text)
     else:
-        click.echo(hint, nl=False, err=True)
         click.echo(text, nl=False)

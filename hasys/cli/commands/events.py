@@ -46,7 +46,6 @@ from hasys.cli.output.printing import (
     styled_state,
 )
 from hasys.cli.output_translation import translate, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound, Unavailable
@@ -74,7 +73,7 @@ _MAX_EVENTS = 5000
     "--history", is_flag=True, expose_value=False,
     help="Show past operations and the timeline of each move instead. See 'hasys events --history --help'.",
 )  # fmt: skip
-@renamed_option("-f", "--follow", former="-w --watch", is_flag=True, help="Keep printing new events until Ctrl-C.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @click.option(
     "--limit",
     type=click.IntRange(1, _MAX_EVENTS),

@@ -5,12 +5,11 @@ from collections.abc import Sequence
 import click
 
 from hasys.cli.command_table import COMMANDS, SUBCOMMANDS
-from hasys.cli.commands.docs import docs, list_pages, resolve_page
+from hasys.cli.commands.docs import list_pages, print_page, resolve_page
 from hasys.cli.help_format import write_rows
 from hasys.cli.lazy_group import ADVANCED, PROCESSES, CommandWithForms
 from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import msg
-from hasys.model.former_names import DUPLICATE_FLAGS, FORMER_COMMANDS, FORMER_FLAGS
 
 
 def _complete_word(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -22,7 +21,7 @@ def _complete_word(ctx: click.Context, parameter: click.Parameter, incomplete: s
 
 @click.command("help", context_settings={"ignore_unknown_options": True})
 @click.argument("words", metavar="[COMMAND | PAGE | WORDS...]", nargs=-1, shell_complete=_complete_word)
-@click.option("--all", "show_all", is_flag=True, help="Also list the advanced commands and the former names.")
+@click.option("--all", "show_all", is_flag=True, help="Also list the advanced commands.")
 @click.option("--manual", is_flag=True, help="Print the manual's contents, or a PAGE that is named like a command.")
 @click.option("--list", "listed", is_flag=True, help="List the names of all pages and examples.")
 @click.pass_context
@@ -38,10 +37,10 @@ def help_(ctx: click.Context, words: Sequence[str], show_all: bool, manual: bool
         click.echo(command.get_help())
         if len(words) == 1 and resolve_page(query):
             warn("\n" + msg("help.page_too", "The manual has more: 'hasys help --manual {page}'", page=query))
-    elif words:
-        ctx.invoke(docs, page=query, listed=listed)
+    elif listed:
+        click.echo("\n".join(list_pages()))
     else:
-        ctx.invoke(docs, listed=listed)
+        print_page(query or "README")
 
 
 def _find_command(ctx: click.Context, words: Sequence[str]) -> click.Context | None:
@@ -68,12 +67,8 @@ def _format_other_commands(root: click.Context) -> str:
     def rows_of(section: str) -> dict[str, str]:
         return {name: entry.summary for name, entry in entries.items() if entry.section == section}
 
-    former = {name: f"hasys {current}" for name, current in FORMER_COMMANDS.items()} | FORMER_FLAGS | DUPLICATE_FLAGS
     formatter = root.make_formatter()
-    for heading, rows in (
-        (ADVANCED, rows_of(ADVANCED)),
-        (msg("help_section.former", "Former names, which keep working, and their current spelling"), former),
-        (PROCESSES, rows_of(PROCESSES)),
-    ):
-        write_rows(formatter, heading, rows.items(), max(map(len, rows)))
+    for section in (ADVANCED, PROCESSES):
+        rows = rows_of(section)
+        write_rows(formatter, section, rows.items(), max(map(len, rows)))
     return formatter.getvalue()

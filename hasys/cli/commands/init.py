@@ -17,7 +17,6 @@ from hasys.cli.arbiter_options import bucket_options
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.router_setup import ACCEPT_LOSS_OPTION, accept_router, recommend_policy
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, SAFE
 from hasys.model.advised_commands import shell_word
@@ -145,10 +144,9 @@ _POLICY_NOTICES = {
 )
 @click.option("--etcd-cert", type=click.Path(path_type=Path), metavar="FILE", help="Client certificate for etcd.")
 @click.option("--etcd-key", type=click.Path(path_type=Path), metavar="FILE", help="Private key for --etcd-cert.")
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Output directory. Default for root: /etc/hasys/CLUSTER.",

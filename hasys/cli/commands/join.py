@@ -8,7 +8,6 @@ import click
 from hasys.api.join.client import JoinOffer
 from hasys.api.join.token import parse_token
 from hasys.cli.output_translation import echo, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.router_setup import ACCEPT_LOSS_OPTION, check_new_node
 from hasys.config import NodeConfig
 from hasys.config.arbiter import DISK
@@ -30,10 +29,9 @@ from hasys.util import grpc_event_loop, systemd
 
 @click.command()
 @click.argument("token", required=False)
-@renamed_option(
+@click.option(
     "--base-dir",
     "home",
-    former="--home",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Directory for keys and data. Default: /etc/hasys/CLUSTER.",

@@ -96,7 +96,7 @@ def start_maintenance(
     if evacuate:
         operations.drain_node(NODE(target), job_wait, yes, reason, timeout)
     elif failover_only:
-        ctx.invoke(operations.pause, group=GROUP(target), until=until, lasts=lasts, reason=reason, timeout=timeout)
+        operations.pause(GROUP(target), until, lasts, reason, timeout)
     else:
         spec = pb.OperationSpec(type=pb.OperationSpec.StartMaintenance, reason=reason)
         _locate(spec, target)
@@ -107,10 +107,7 @@ def start_maintenance(
 @click.option("--evacuate", is_flag=True, help="End only the drain of NODE.")
 @click.option("--failover-only", is_flag=True, help="End only the pause of GROUP's automatic failover.")
 @_target_options
-@click.pass_context
-def end_maintenance(
-    ctx: click.Context, target: str, evacuate: bool, failover_only: bool, reason: str, timeout: float
-) -> None:
+def end_maintenance(target: str, evacuate: bool, failover_only: bool, reason: str, timeout: float) -> None:
     """End the maintenance mode, the drain or the failover pause of a group or a node.
 
     After maintenance mode, hasys adopts the services that are running, starts the others, and then resumes the
@@ -138,9 +135,9 @@ def end_maintenance(
             inherited = msg("status_view.node_maintenance", "its node is in maintenance mode")
             warn(concat(spec.group, ": ", inherited))
     if evacuate:
-        ctx.invoke(operations.undrain, node=NODE(target), reason=reason, timeout=timeout)
+        operations.execute(pb.OperationSpec(type=pb.OperationSpec.Undrain, node=NODE(target), reason=reason), timeout)
     else:
-        ctx.invoke(operations.resume, group=GROUP(target), reason=reason, timeout=timeout)
+        operations.execute(pb.OperationSpec(type=pb.OperationSpec.Resume, group=GROUP(target), reason=reason), timeout)
 
 
 def _refuse_both(evacuate: bool, failover_only: bool) -> None:

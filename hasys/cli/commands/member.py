@@ -23,7 +23,6 @@ from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.config import SAFE, Member, NodeConfig, endpoint
 from hasys.config.editable_keys import advise_same_settings
@@ -73,10 +72,9 @@ _SITE_OPTION = click.option(
     help="The member's site, if it is not the primary site. By default, groups move there only on an "
     "operator's command. An Observer at a remote site replicates the store's log.",
 )
-_OUT_OPTION = renamed_option(
+_OUT_OPTION = click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Write the new member's directory to DIR/NAME, for you to copy. Default: write it next to the client "
@@ -86,12 +84,7 @@ _SECRET_OPTION = click.option("--lease-secret", "secret", type=click.Path(path_t
                        help="The cluster's lease.secret file. Default: the one next to the CA.")  # fmt: skip
 
 
-@click.group()
-def member() -> None:
-    """List, add, remove and replace cluster members."""
-
-
-@member.command("list")
+@click.command("list")
 @output_option("table", "json")
 @context_option
 def list_(output: str) -> None:
@@ -114,7 +107,7 @@ def list_(output: str) -> None:
     )
 
 
-@member.command()
+@click.command()
 @output_option("table", "json")
 def here(output: str) -> None:
     """Show which member this machine is and whether it is running.
@@ -136,7 +129,7 @@ def here(output: str) -> None:
     print_table(("NAME", "CLUSTER", "CONFIG", "RUNNING"), [(*row[:3], "yes" if row[3] else "no") for row in rows])
 
 
-@member.command()
+@click.command()
 @click.argument("name")
 @_ROLE_OPTION
 @_SITE_OPTION
@@ -198,7 +191,7 @@ def _print_next_steps(new: NewMember, groups_without_member: Sequence[str]) -> N
         echo(describe_groups_without_node(new.member.name, groups_without_member))
 
 
-@member.command()
+@click.command()
 @click.argument("name", type=NODE, metavar="NODE")
 @click.argument("groups", nargs=-1, required=True, type=GROUP, metavar="GROUP...")
 @site_address_option
@@ -226,7 +219,7 @@ def include(name: str, groups: Sequence[str], elsewhere: Sequence[str], yes: boo
     )
 
 
-@member.command()
+@click.command()
 @click.argument("name", type=NODE)
 @click.option("--update-groups", is_flag=True, help="First remove the member from the groups that list it.")
 @timeout_option("1m", "for two remaining servers to adopt their policy")
@@ -260,7 +253,7 @@ def remove(name: str, update_groups: bool, timeout: float) -> None:
     )
 
 
-@member.command()
+@click.command()
 @click.argument("old", type=NODE)
 @click.argument("name", metavar="NEW")
 @_ROLE_OPTION

@@ -20,7 +20,6 @@ from hasys.cli.difference_warnings import confirm_planned_move, differences_yes_
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model import compat
@@ -217,27 +216,8 @@ def cancel(operation: str, reason: str, timeout: float) -> None:
     execute(spec, timeout)
 
 
-@click.command()
-@click.argument("group", type=GROUP)
-@click.option(
-    "--until",
-    type=TimeParam(future=True),
-    metavar="TIME",
-    help="Resume automatic failover at this time, such as 06:00 or '2026-12-24 06:00'.",
-)
-@click.option(
-    "--for",
-    "lasts",
-    type=DurationParam(),
-    metavar="DURATION",
-    help="Resume automatic failover after this duration, such as 2h.",
-)
-@operation_options
 def pause(group: str, until: datetime | None, lasts: float | None, reason: str, timeout: float) -> None:
-    """Disable automatic failover for GROUP.
-
-    Running resources keep running.
-    """
+    """Disable the automatic failover of a group. Its resources keep running."""
     if until is not None and lasts is not None:
         raise click.UsageError(msg("cli_pause.until_or_for", "--until and --for cannot be combined"))
     spec = pb.OperationSpec(type=_OperationType.Pause, group=group, reason=reason)
@@ -298,10 +278,9 @@ def _has_failed_on(group: api.GroupView, node: str) -> bool:
 @click.option(
     "--accept-loss", is_flag=True, help="Accept the loss of commits or writes that are missing from NODE's replica."
 )
-@renamed_option(
+@click.option(
     "--accept-inconsistent",
     "accept_mixture",
-    former="--accept-mixture",
     is_flag=True,
     help="Start from an inconsistent replica, in which an interrupted resync left a mix of old and new files.",
 )
@@ -402,21 +381,6 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     execute(pb.OperationSpec(type=_OperationType.FenceConfirm, node=node, reason=reason), timeout)
 
 
-def _make_single_argument_command(
-    kind: _OperationType.ValueType, subject: ObjectNameParam, help_text: str
-) -> click.Command:
-    """Return a command for an operation whose only argument is the name of a group or node."""
-
-    @click.command(_OperationType.Name(kind).lower(), help=help_text)
-    @click.argument(subject.name, type=subject)
-    @operation_options
-    def command(reason: str, timeout: float, **named: str) -> None:
-        # group or node
-        execute(pb.OperationSpec(type=kind, reason=reason, **named), timeout)  # type: ignore[arg-type]
-
-    return command
-
-
 @click.command()
 @click.argument("group", type=GROUP)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation, even if other groups depend on GROUP.")
@@ -440,26 +404,6 @@ def _dependents_warning(spec: pb.OperationSpec) -> str:
         response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
         return "" if response.refused else get_prose(response, "message")
     return ""
-
-
-resume = _make_single_argument_command(_OperationType.Resume, GROUP, "Re-enable automatic failover for GROUP.")
-undrain = _make_single_argument_command(
-    _OperationType.Undrain, NODE, "Allow NODE to run groups again. Groups move back only with failback."
-)
-
-
-@click.command()
-@click.argument("node", type=NODE)
-@job_wait_option
-@differences_yes_option
-@operation_options
-def drain(node: str, job_wait: float | None, yes: bool, reason: str, timeout: float) -> None:
-    """Move all groups off NODE, and place none there until 'hasys maintenance off --evacuate'.
-
-    If a group would move to a node that differs in a way that would break the service (see 'hasys doctor diff'), the
-    command asks first on a terminal.
-    """
-    drain_node(node, job_wait, yes, reason, timeout)
 
 
 def drain_node(node: str, job_wait: float | None, yes: bool, reason: str, timeout: float) -> None:

@@ -10,7 +10,6 @@ import click
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.command_table import NODE_COMMANDS
 from hasys.cli.lazy_group import PartlyLazyGroup, TableGroup
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
@@ -207,10 +206,9 @@ def node_job(step: str, job_id: str, command: tuple[str, ...]) -> None:
 
 @store.command("hold")
 @_CONFIG_OPTION
-@renamed_option(
+@click.option(
     "--save-to",
     "file",
-    former="--out",
     required=True,
     type=click.Path(path_type=Path),
     metavar="FILE",

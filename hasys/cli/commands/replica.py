@@ -14,12 +14,7 @@ from hasys.workflows.replica_progress import reporting_progress
 from hasys.workflows.replica_rebuild import KINDS, RebuildPlan, plan_rebuild, run_rebuild, wait_for_agent
 
 
-@click.group("replica")
-def replica() -> None:
-    """Repair the replicas of PostgreSQL databases and replicated directories."""
-
-
-@replica.command()
+@click.command()
 @click.argument("group", type=GROUP)
 @click.argument("node", type=NODE)
 @click.option("--resource", "resources", multiple=True, metavar="NAME",

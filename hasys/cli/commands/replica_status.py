@@ -61,9 +61,7 @@ def status(name: str, group: str, output: str) -> None:
         elif not current.cluster.quorum:  # Only a leader can query the nodes.
             print_message(format_named_state(f"{owner.name}/{view.name}", "Unknown"))
         else:
-            from hasys.cli.commands.volume.commands import status as show_volume
-
-            click.get_current_context().invoke(show_volume, name=view.name, group=owner.name)
+            _print_volume(view.name, owner.name)
 
 
 @click.command()
@@ -77,8 +75,7 @@ def status(name: str, group: str, output: str) -> None:
     help="For a directory: how long to wait. Default: as long as the comparison makes progress.",
 )
 @context_option
-@click.pass_context
-def verify(ctx: click.Context, name: str, group: str, repair: bool, timeout: float | None) -> None:
+def verify(name: str, group: str, repair: bool, timeout: float | None) -> None:
     """Verify that the replicas of directories and volumes have the same content.
 
     Reads all data on every server while it stays in use. The exit status is 1 if a replica differs. A directory's
@@ -103,9 +100,7 @@ def verify(ctx: click.Context, name: str, group: str, repair: bool, timeout: flo
     for owner, view in found:
         try:
             if view.kind == _VOLUME:
-                from hasys.cli.commands.volume.commands import verify as verify_volume
-
-                ctx.invoke(verify_volume, name=view.name, group=owner.name, repair=repair)
+                _verify_volume(view.name, owner.name, repair=repair)
             elif view.kind == _DATABASE:
                 note = msg(
                     "cli_data.database_not_compared",
@@ -118,11 +113,28 @@ def verify(ctx: click.Context, name: str, group: str, repair: bool, timeout: flo
                     raise Refused(note)
                 print_message(note)
             elif view is directories[0]:  # One comparison covers all directories of the group.
-                ctx.invoke(directory.compare, name=f"{owner.name}/{view.name}", timeout=timeout)
+                directory.compare(f"{owner.name}/{view.name}", timeout)
         except Refused as error:
             failures.append(str(error))
     if failures:
         raise Refused(join_texts("; ", failures))
+
+
+def _print_volume(name: str, group: str) -> None:
+    from hasys.cli.commands.volume.status import print_status
+
+    run_with_client(lambda cluster: print_status(cluster, name, group, "table"))
+
+
+def _verify_volume(name: str, group: str, *, repair: bool) -> None:
+    from hasys.workflows.volumes.lookup import with_volume
+    from hasys.workflows.volumes.repair import verify as verify_blocks
+
+    run_with_client(
+        lambda cluster: with_volume(
+            cluster, name, group, lambda volume: verify_blocks(cluster, volume, print_message, repair=repair)
+        )
+    )
 
 
 def _select(current: api.StatusResponse, name: str, group: str) -> list[_Data]:

@@ -12,7 +12,6 @@ import click
 from hasys.cli.backup_passphrase import read_backup_file
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -31,10 +30,9 @@ if TYPE_CHECKING:  # The store is slow to import.
 @click.option("--passphrase-file", type=click.Path(path_type=Path), metavar="FILE",
               help="Take the passphrase from the first line of this file. Default: ask for it.")  # fmt: skip
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
-@renamed_option(
+@click.option(
     "--base-dir",
     "home",
-    former="--home",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Directory for keys and data. Default: /etc/hasys/CLUSTER.",
@@ -97,7 +95,7 @@ def restore(
             backup, config = _read_backup(files, passphrase_file), load_local_config()
             confirm = partial(_confirm_all_members, backup, yes=yes)
             options = [f"--passphrase-file={passphrase_file.absolute()}"] if passphrase_file else []
-            remedy = shlex.join(["hasys", "restore", str(files[0].absolute()), *options])
+            remedy = shlex.join(["hasys", "cluster", "restore", str(files[0].absolute()), *options])
             running_cluster_restore.restore_all_members(backup, config, remedy, confirm, echo, warn)
         elif rejoin:
             cluster_restore.rejoin(load_local_config(path), echo, warn)

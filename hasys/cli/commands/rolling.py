@@ -14,7 +14,6 @@ from hasys.cli.cluster_context_selection import context_option, require_context_
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import NODE
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.config.state.rolling_plan import PlanFile, RollingPlan, RunInProgress
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut, Unavailable, Unknown
@@ -37,9 +36,7 @@ _SUBJECT = "cluster.rolling"
 )
 @click.option("--skip", "skipped", type=NODE, multiple=True, metavar="NODE", help="Leave a member out. Repeatable.")
 @click.option("--continue", "action", flag_value="continue", help="Continue the run that stopped on this machine.")
-@renamed_option(
-    "--cancel", "action", former="--abort", flag_value="abort", help="Forget the run that stopped on this machine."
-)
+@click.option("--cancel", "action", flag_value="abort", help="Forget the run that stopped on this machine.")
 @click.option("--status", "action", flag_value="status", help="Show the progress of this machine's last run.")
 @click.option("--dry-run", is_flag=True, help="Check the cluster and show the order, without changing anything.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
@@ -168,7 +165,7 @@ def _execute(file: PlanFile, plan: RollingPlan, timeout: float) -> None:
         async with AsyncExitStack() as stack:
             with suppress(Unavailable, Unknown):  # After a reboot, the runner must first wait for the cluster.
                 await stack.enter_async_context(
-                    track_command(cluster, _SUBJECT, "hasys rolling", "hasys rolling --continue")
+                    track_command(cluster, _SUBJECT, "hasys cluster patch", "hasys cluster patch --continue")
                 )
             await runner.run()
         await dismiss(cluster, _SUBJECT)

@@ -6,7 +6,6 @@ import click
 
 from hasys.api.join.token import parse_token
 from hasys.cli.output_translation import echo, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.node import paths as node_paths
@@ -18,10 +17,9 @@ from hasys.util.files import ensure_private_directory
 
 @click.command()
 @click.argument("token", required=False)
-@renamed_option(
+@click.option(
     "--base-dir",
     "home",
-    former="--home",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Directory for keys and data. Default: %ProgramData%\\hasys\\CLUSTER.",

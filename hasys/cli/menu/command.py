@@ -28,7 +28,6 @@ from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.former_names import respell_command_line
 from hasys.node.config_discovery import load_local_config
 from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name, stop_service
 from hasys.util import systemd
@@ -132,8 +131,8 @@ class ConsoleMenu:
             echo(msg("menu.repairs_available", "available repairs: {count}", count=len(repairs)))
 
     def _run_command(self, *args: str) -> None:
-        click.echo("$ " + respell_command_line(f"hasys {shlex.join(args)}"))
-        if args[0] == "quarantine" or (args[0] == "recover" and isinstance(self._member, NodeConfig)):
+        click.echo(f"$ hasys {shlex.join(args)}")
+        if args[:2] == ("data", "quarantine") or (args[0] == "recover" and isinstance(self._member, NodeConfig)):
             args = (*args, "--config", str(self._local_member().path))
         # Ctrl-C is for the command alone. Unlike SIG_IGN, a handler is not inherited.
         previous = signal.signal(signal.SIGINT, lambda *_: None)
@@ -263,7 +262,7 @@ class ConsoleMenu:
     def _replace_peer(self, peer: str) -> None:
         current = ",".join(next(m.addresses for m in self._local_member().members if m.name == peer))
         question = msg("menu.ask_addresses", "Addresses of the new machine [{addresses}]", addresses=current)
-        self._run_command("member", "replace", peer, peer, f"--address={_ask(question) or current}")
+        self._run_command("node", "replace", peer, peer, f"--address={_ask(question) or current}")
 
 
 def _consequences_of_stop(situation: Situation) -> list[str]:

@@ -70,7 +70,7 @@ def find_repairs(situation: Situation) -> list[Repair]:
             "{node} has quarantined data: list it (to restore or delete it, see 'hasys help split-brain')",
             node=situation.node,
         )
-        repairs.append(Repair(label, ("quarantine", "list")))
+        repairs.append(Repair(label, ("data", "quarantine", "list")))
     return sorted(repairs, key=lambda repair: bool(repair.warning))
 
 
@@ -83,7 +83,7 @@ def _repairs_with_majority(status: api.StatusResponse) -> Iterator[Repair]:
     for node, state in states.items():
         if state == "Drained":
             label = msg("menu.repair_undrain", "{node} is drained: let it run groups again", node=node)
-            yield Repair(label, ("undrain", node))
+            yield Repair(label, ("maintenance", "off", "--evacuate", node))
 
 
 def _recovery(group: api.GroupView) -> Repair:
@@ -99,7 +99,7 @@ def _group_repairs(group: api.GroupView) -> Iterator[Repair]:
         yield _recovery(group)
     if group.paused:
         label = msg("menu.repair_resume", "{group} is paused: re-enable automatic failover", group=name)
-        yield Repair(label, ("resume", name))
+        yield Repair(label, ("maintenance", "off", "--failover-only", name))
 
 
 def _replica_repairs(group: api.GroupView, states: Mapping[str, str]) -> Iterator[Repair]:
@@ -118,7 +118,7 @@ def _replica_repairs(group: api.GroupView, states: Mapping[str, str]) -> Iterato
                     state=state,
                     source=group.active,
                 ),
-                ("replica", "rebuild", group.name, node, "--resource", resource.name, "--yes"),
+                ("data", "rebuild", group.name, node, "--resource", resource.name, "--yes"),
                 msg(
                     "menu.rebuild_warning",
                     "The data on {source} replaces the replica on {node}, whose old data goes to the quarantine. "

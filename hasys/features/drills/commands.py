@@ -19,7 +19,6 @@ from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.drill_report import format_kept_sandbox
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam
 from hasys.features.drills.workflow import cancel_drill, inspect_in_drill, run_drill, sandbox_node
@@ -42,10 +41,9 @@ class _GroupOrCommandParam(CompletedNameParam):
 
 @click.command()
 @click.argument("groups", type=_GroupOrCommandParam("Group"), nargs=-1, required=True, metavar="GROUP...")
-@renamed_option(
+@click.option(
     "--node",
     "node",
-    former="--on",
     type=NODE,
     default="",
     metavar="NODE",

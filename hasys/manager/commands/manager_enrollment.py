@@ -26,7 +26,6 @@ from hasys.cli.manager_rights import (
 from hasys.cli.name_completion import ObjectNameParam
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.cli.output_translation import echo
-from hasys.cli.renamed_options import renamed_option
 from hasys.config import DNS_LABEL
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import msg
@@ -56,10 +55,9 @@ MANAGER_NAME = ObjectNameParam("Manager")
     metavar="DIR",
     help="The CA directory that 'hasys init' created. Default: 'ca' next to the client settings.",
 )
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Write the manager's settings and key into this new directory, and print no token.",
@@ -279,10 +277,9 @@ async def _revoke_grants(cluster: ClusterClient, manager: str) -> None:
 
 @click.command(short_help="Enroll this machine's web manager in a cluster.")
 @click.argument("token", required=False)
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Directory to create for the settings and keys.  [default: in the data directory of this user's manager]",

@@ -112,7 +112,7 @@ def _needs_autodetection(parameter: Parameter) -> bool:
 
 
 def _install_command(module: Module, request: pb.MakeRequest, answers: Mapping[str, str]) -> str:
-    """Return the ``hasys module install`` command for the answers.
+    """Return the ``hasys protect --module`` command for the answers.
 
     Empty answers and unchanged choices that can be detected are omitted, so that the command detects them on the
     server. So are the defaults of advanced parameters.
@@ -120,7 +120,7 @@ def _install_command(module: Module, request: pb.MakeRequest, answers: Mapping[s
     defaults = {
         item.name: item.default for item in module.parameters if (item.type == "choice" if item.find else item.advanced)
     }
-    argv = ["hasys", "module", "install", module.name, "--group", request.group]
+    argv = ["hasys", "protect", "--module", module.name, "--group", request.group]
     argv += [argument for node in request.nodes for argument in ("--node", node)]
     assignments = (f"{name}={answer}" for name, answer in answers.items() if answer and answer != defaults.get(name))
     return shlex.join([*argv, *(argument for item in assignments for argument in ("--set", item))])

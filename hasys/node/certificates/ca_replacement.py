@@ -20,7 +20,7 @@ from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.tracking import track_command
 
-COMMAND = "hasys cert renew --replace-ca"
+COMMAND = "hasys cluster cert renew --replace-ca"
 MANAGER_WAIT_SECONDS, MANAGER_POLL_SECONDS = 60.0, 2.0
 PARALLEL_OBSERVERS = 8
 _STAGES = {

@@ -21,7 +21,7 @@ from hasys.node.certificates.pki import CertificateAuthority, common_name, organ
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.workflows.node_calls import call_step
 
-_REASON = "hasys cert renew"
+_REASON = "hasys cluster cert renew"
 
 
 async def renew_member_certificate(client: Client, node: str, authority: CertificateAuthority) -> datetime.datetime:

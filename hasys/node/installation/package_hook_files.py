@@ -67,7 +67,7 @@ def hook_command(config: NodeConfig, arguments: str) -> str:
 
 
 def _note(config: NodeConfig) -> str:
-    return f"Written by hasys for {config.name} of {config.cluster}. See 'hasys docs maintenance'."
+    return f"Written by hasys for {config.name} of {config.cluster}. See 'hasys help --manual maintenance'."
 
 
 def render_dnf_plugin(config: NodeConfig) -> str:

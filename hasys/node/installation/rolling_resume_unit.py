@@ -1,4 +1,4 @@
-"""The systemd unit that continues ``hasys rolling`` after it has rebooted the machine on which it runs."""
+"""The systemd unit that continues ``hasys cluster patch`` after it has rebooted the machine on which it runs."""
 
 import shlex
 import sys
@@ -15,13 +15,13 @@ _LINK = Path("multi-user.target.wants") / UNIT
 
 def install(context: Path, timeout: float) -> None:
     """Make the next boot continue the run of the cluster whose client settings are ``context``. Raises ``OSError``."""
-    arguments = ["--context", str(context.resolve()), "rolling", "--continue"]
+    arguments = ["--context", str(context.resolve()), "cluster", "patch", "--continue"]
     if not isinstance(timeout, IdleTimeout):  # As an option, the default would become a fixed limit.
         arguments += ["--timeout", f"{timeout:.0f}s"]
     command = shlex.join([sys.executable, "-P", "-m", "hasys", *arguments]).replace("%", "%%")
     text = f"""\
 [Unit]
-Description=hasys rolling, continued after a reboot
+Description=hasys cluster patch, continued after a reboot
 Wants=network-online.target
 After=network-online.target
 

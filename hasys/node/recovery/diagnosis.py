@@ -11,11 +11,12 @@ from dataclasses import replace
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.reasons import group_reason
 from hasys.api.schema.service_state import TAKEOVER_SECONDS, is_failing_over, is_start_imminent, is_start_pending
-from hasys.api.schema.unfinished_commands import REPLACEMENT, describe_record
+from hasys.api.schema.unfinished_commands import describe_record, is_replacement
 from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.message_codes import Code, ReasonKind
 from hasys.model.placement_records import Phase
+from hasys.model.stored_commands import respell_command_line
 from hasys.node.recovery import split_brain
 from hasys.node.recovery.plan import (
     SERVING_PHASES,
@@ -47,7 +48,7 @@ _MAINTENANCE_RECORDS = ("unfinished-cluster.rolling", "unfinished-cluster.ca")
 def diagnose(situation: Situation, request: Request) -> Plan:
     """Return what is wrong, and the next steps. A step that has been tried is not proposed again."""
     plan, status = Plan(), situation.status
-    restore = _finish_command(situation.restore_remedy, "hasys restore")
+    restore = _finish_command(situation.restore_remedy, "hasys cluster restore")
     # A node that was stopped so that its peer could take over may resume its groups when it finds itself alone.
     start = Step(Action.START_HASYS, node=situation.node, risks=nodes_off(situation.absent))
     if situation.restore_remedy and not (status and status.cluster.quorum):
@@ -111,8 +112,9 @@ def _finish_command(remedy: str, command: str, group: str = "") -> Step:
         "recover.command_interrupted",
         "'{command}' was interrupted, and this completes or undoes it. Do not continue if you have "
         "repaired it by hand.",
-        command=command,
+        command=respell_command_line(command),
     )
+    remedy = respell_command_line(remedy)
     return Step(Action.FINISH_COMMAND, group, command=remedy, risks=(Risk(RiskKind.COMMAND, group, text=text),))
 
 
@@ -198,7 +200,7 @@ class _Diagnosis:
         is_serving = bool(groups) and all(group.phase in SERVING_PHASES for group in groups)
         # Remedies without a group need the files of their host.
         is_possible = record.name not in _MAINTENANCE_RECORDS and (record.group or record.host == self._situation.host)
-        is_needed = not is_serving and record.command != REPLACEMENT  # The new machine may be days away.
+        is_needed = not is_serving and not is_replacement(record)  # The new machine may be days away.
         if record.name.startswith(_APPLY_RECORD_PREFIX):
             # It leaves running groups without a resource. Its files may have changed, so keep it out of an emergency.
             is_needed = is_serving and not self._request.tried

@@ -1,4 +1,4 @@
-"""Restore a backup into a running cluster with one command, as ``hasys restore FILE --all-members`` does.
+"""Restore a backup into a running cluster with one command, as ``hasys cluster restore FILE --all-members`` does.
 
 A stopped member accepts no requests, so every other member gets a job while the cluster still runs. The job waits until
 the members before it have stopped, stops its own member, and rejoins when the restored cluster responds. No job acts
@@ -35,7 +35,7 @@ WAIT_SECONDS = 900.0
 """The time limit for the members to stop, and for the restored cluster to respond."""
 _POLL_SECONDS = 0.5
 _VOTING_STATES = ("Leader", "Follower")
-_REASON = "hasys restore"
+_REASON = "hasys cluster restore"
 
 
 def restore_all_members(
@@ -78,7 +78,7 @@ def rejoin_after(
     if len(members) != len(earlier) or not members:
         raise Refused(msg("restore.members_differ", "the members have changed since the backup"))
     _wait_until_stopped(members)
-    with record_restore(config, "hasys restore --rejoin"):
+    with record_restore(config, "hasys cluster restore --rejoin"):
         systemd_unit_installer.stop_service(config)
 
     def try_rejoin() -> str:

@@ -1,4 +1,4 @@
-"""The local record of a ``hasys restore --all-members`` that has stopped this member.
+"""The local record of a ``hasys cluster restore --all-members`` that has stopped this member.
 
 The cluster cannot keep that record, because its stores are stopped. The next store that finds a quorum removes it.
 """
@@ -13,7 +13,7 @@ from hasys.config import NodeConfig
 from hasys.config.state import records
 from hasys.model.coded_messages import concat, msg, verbatim
 from hasys.model.errors import HasysError, Refused
-from hasys.model.former_names import respell_command_line
+from hasys.model.stored_commands import respell_command_line
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb
@@ -45,7 +45,7 @@ def find_restore(context: Path) -> pb.UnfinishedCommand | None:
         cluster_dir = context.parent if context.is_dir() else context.parent.parent
         for config in load_local_members(cluster_dir.glob("*/node.yaml")):
             if remedy := read_remedy(config):
-                record = pb.UnfinishedCommand(command="hasys restore", host=socket.gethostname(), remedy=remedy)
+                record = pb.UnfinishedCommand(command="hasys cluster restore", host=socket.gethostname(), remedy=remedy)
                 record.since.FromSeconds(int(config.restore_remedy_file.stat().st_mtime))
                 return record
     return None

@@ -349,7 +349,9 @@ class Supervisor:
             await asyncio.sleep(renewal.RETRY_SECONDS)
             for cluster in list(self._clusters.values()):
                 if (config := cluster.config) is not None:
-                    await asyncio.to_thread(cluster.renewals.run_if_due, config, hasys_command(config, "cert", "keep"))
+                    await asyncio.to_thread(
+                        cluster.renewals.run_if_due, config, hasys_command(config, "cluster", "cert", "keep")
+                    )
 
 
 def is_hung(missed_reports: float, missed_by_neighbors: Iterable[float]) -> bool:

@@ -259,7 +259,7 @@ class JobFiles:
     def _release_leftovers(self) -> None:
         """Release what is no job at present: masked timers, disabled scripts, and files that were added directly."""
         for file in self.path(UNIT_DIR).glob(f"*.d/{names.DROP_IN_NAME}"):
-            if file.read_text().startswith(templates.header(self.group)):
+            if file.read_text().startswith(templates.owner_mark(self.group)):
                 self._set_unit_file(drop_in_of(file.parent.stem), "")
         for directory in names.MOVED_DIRS:
             for file in self._list_moved(directory):

@@ -91,8 +91,13 @@ _RULES_INCLUDED = re.compile(r"(?m)^[ \t]*include\s+/etc/logrotate\.d")
 ALLOW_MANUAL_START = "# Made by hasys: this node is the Active.\n[Unit]\nRefuseManualStart=no\n"
 
 
+def owner_mark(group: str) -> str:
+    """Return how the files of a group's jobs begin, whichever release has written them."""
+    return f"# Made by hasys for the jobs of group {group}. "
+
+
 def header(group: str) -> str:
-    return f"# Made by hasys for the jobs of group {group}. See 'hasys docs scheduled-jobs'.\n"
+    return f"{owner_mark(group)}See 'hasys help scheduled-jobs'.\n"
 
 
 def gate_program(group: str, python: str) -> str:

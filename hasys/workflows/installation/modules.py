@@ -83,7 +83,7 @@ class InstallPlan:
     """Whether an upgrade deletes a resource that runs the service, which must stop before its successor starts."""
     changes_directories: bool = False
     """Whether an upgrade adds or removes a replicated directory."""
-    command: str = "hasys module install"
+    command: str = "hasys protect --module"
     """The command that ``hasys status`` names while the installation is unfinished."""
     source: str = ""
     """The path of a module that is not included with hasys."""
@@ -427,7 +427,7 @@ def _format_command_line(plan: InstallPlan, group: str) -> str:
     options += (f"--site-address={address}" for address in values.pop(SITE_ADDRESS_KEY, "").split())
     options += (f"--set={name}={value}" for name, value in values.items())
     options += [f"--display-name={plan.display_name}"] if plan.display_name else []
-    return shlex.join(["hasys", "module", "install", plan.source or plan.definition.name, *options])
+    return shlex.join(["hasys", "protect", "--module", plan.source or plan.definition.name, *options])
 
 
 async def _wait_until_released(cluster: Client, paths: Sequence[str], nodes: Collection[str]) -> None:

@@ -5,8 +5,9 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import resource_kind
-from hasys.api.schema.unfinished_commands import REPLACEMENT, replacement_remedy, replacement_subject
+from hasys.api.schema.unfinished_commands import replacement_remedy, replacement_subject
 from hasys.model.coded_messages import msg
+from hasys.model.previous_release import REPLACEMENT_RECORD
 from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.membership.group_nodes import list_groups, list_groups_of_node, load_group
@@ -38,7 +39,7 @@ async def drained_until_prepared(
         yield
         return
     remedy = replacement_remedy(node, addresses)
-    async with track_command(client, subject, REPLACEMENT, remedy, expiry=pb.UnfinishedCommand.Never):
+    async with track_command(client, subject, REPLACEMENT_RECORD, remedy, expiry=pb.UnfinishedCommand.Never):
         if must_drain:
             await _begin_drain(client, node)
         if not is_in_service:

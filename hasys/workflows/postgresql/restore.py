@@ -73,7 +73,7 @@ class Restore:
         options += ["--latest"] if self.target.is_latest else []
         options += [] if has_all_commits(self.database, self.node) else ["--accept-loss"]
         database = f"{self.group}/{self.database.resource.metadata.name}"
-        return shlex.join(["hasys", "postgresql", "restore", database, *options, f"--on={self.node}"])
+        return shlex.join(["hasys", "postgresql", "restore", database, *options, f"--node={self.node}"])
 
     async def replace_data(
         self, cluster: Client, prepared: RecoveryResult, tracked: TrackedCommand, stopped_on: str | None = None

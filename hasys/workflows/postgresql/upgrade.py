@@ -15,6 +15,8 @@ from hasys.api.schema.node_steps import postgresql_steps
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.major_upgrade_steps import WAIT_SECONDS, Step, StepReport, StepRequest
+from hasys.model.previous_release import UPGRADE_UNDO_RECORD
+from hasys.model.stored_commands import respell_command_line
 from hasys.util.commands import IdleTimeout
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
@@ -32,7 +34,7 @@ RESTART_TIMEOUT_SECONDS = IdleTimeout(900.0)
 CLEANUP_TIMEOUT_SECONDS = 60.0
 """The time that the removal of the unused instances may take after a failure."""
 NODE_CHECK_SECONDS, MAX_CHECKS_WHILE_LOST = 2.0, 4
-_ROLLBACK_COMMAND = "hasys postgresql upgrade --rollback"
+_UNDO_COMMAND = "hasys postgresql upgrade --undo"
 _STREAMING = ("InStep", "Following")
 
 
@@ -238,8 +240,8 @@ def require_reversible(target: Target) -> None:
 
 async def roll_back(cluster: Client, target: Target, node: str, report: ProgressCallback) -> None:
     """Stop the group, make the old data on ``node`` authoritative, and start the group. Raises ``HasysError``."""
-    remedy = f"hasys postgresql upgrade {target.name} --rollback"
-    async with track_command(cluster, target.group, _ROLLBACK_COMMAND, remedy):
+    remedy = f"hasys postgresql upgrade {target.name} --undo"
+    async with track_command(cluster, target.group, UPGRADE_UNDO_RECORD, remedy):
         report(msg("major_upgrade.stopping_group", "stopping {group}", group=target.group))
         await _run_group_operation(cluster, target, pb.OperationSpec.Stop)
         try:
@@ -255,7 +257,7 @@ async def roll_back(cluster: Client, target: Target, node: str, report: Progress
 async def resume_rollback(cluster: Client, target: Target, report: ProgressCallback) -> bool:
     """Start the group if an interrupted rollback has done everything else, and return whether that was the case."""
     record = await find_interrupted(cluster, target.group)
-    if record is None or record.command != _ROLLBACK_COMMAND:
+    if record is None or respell_command_line(record.command) != _UNDO_COMMAND:
         return False
     if (target := await find_target(cluster, target.name)).change.previous_cluster:
         return False

@@ -37,7 +37,7 @@ REBOOT_PROBE_SECONDS = 30.0
 """The interval between requests to a member that was told to reboot but was not seen to go down."""
 REBOOT_COMMAND = ("sh", "-c", "sleep 2 && systemctl reboot")
 """The delay lets the member report that the job has started, which would otherwise take a timeout to find out."""
-_REASON = "hasys rolling"
+_REASON = "hasys cluster patch"
 
 
 @dataclass(frozen=True, slots=True)

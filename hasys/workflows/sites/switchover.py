@@ -85,7 +85,7 @@ async def execute_site_switchover(
     groups = [group for group in (await cluster.status()).groups if not should_stay_stopped(group)]
     names = [group.name for group in groups]
     # A repeated move is no remedy: it cannot bring the replicas of stopped groups in sync.
-    async with _track(cluster, names, "hasys site move", "; ".join(f"hasys start {name}" for name in names)):
+    async with _track(cluster, names, "hasys cluster site move", "; ".join(f"hasys start {name}" for name in names)):
         await _stop_groups_and_move_leadership(cluster, target.name, names, stop_timeout, on_progress)
         on_progress(
             msg(
@@ -329,7 +329,7 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
     # Starting the groups would let both sites serve again. Without a name, the site that answers would step down.
     site = status.cluster.home or next((node.name for node in status.nodes if not node.site), status.cluster.leader)
     site = status.cluster.leader if describe_competing_survivors(status) else site
-    async with _track(cluster, stopping, "hasys site yield", f"hasys site yield {site}") as tracked:
+    async with _track(cluster, stopping, "hasys cluster site yield", f"hasys cluster site yield {site}") as tracked:
         deadline = clock() + timeout
         try:
             for name in stopping:

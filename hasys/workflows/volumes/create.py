@@ -64,7 +64,7 @@ class VolumeRequest:
 
 async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressCallback = ignore_progress) -> None:
     """Create the volume, skipping the steps that an interrupted command has completed. Raises ``HasysError``."""
-    description = f"hasys volume create {request.name}"
+    description = f"hasys data volume create {request.name}"
     group, nodes = await _resolve_group(cluster, request)
     if any(volume.group == request.group for volume in await list_volumes(cluster, request.name)):
         on_progress(

@@ -77,9 +77,7 @@ async def query_states(cluster: Client, volume: VolumeInfo) -> dict[str, VolumeS
 
     async def query_node(node: str) -> VolumeState:
         try:
-            return await call_step(
-                cluster, node, volume_steps.state(*volume.drbd), f"hasys volume status {volume.name}"
-            )
+            return await call_step(cluster, node, volume_steps.state(*volume.drbd), f"hasys data status {volume.name}")
         except (Refused, CallError) as e:
             return {"down": e.reason if isinstance(e, CallError) else str(e)}
 

@@ -59,7 +59,7 @@ async def plan_volume(
     request = create.VolumeRequest(
         name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS, is_shared, virtual_ips
     )
-    description = f"hasys volume create {name}"
+    description = f"hasys data volume create {name}"
     replies = await create.run_check_step_on_nodes(cluster, request, nodes, description)
     remedy = msg(
         "volume_workflow.private_network_parameters",

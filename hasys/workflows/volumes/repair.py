@@ -27,7 +27,7 @@ async def connect(
     cluster: Client, volume: VolumeInfo, tries: int, every: float, on_progress: ProgressCallback = ignore_progress
 ) -> None:
     """Reconnect a DRBD volume's two nodes. Raises :class:`Refused` if they detect a split brain."""
-    description, timeout = f"hasys volume connect {volume.name}", tries * every + volume_steps.connect.timeout
+    description, timeout = f"hasys data volume connect {volume.name}", tries * every + volume_steps.connect.timeout
     calls = (
         call_step(cluster, node, volume_steps.connect(*volume.drbd, tries, every), description, timeout=timeout)
         for node in volume.nodes
@@ -83,7 +83,7 @@ async def resolve(
             )
         )
     description, survivor = (
-        f"hasys volume resolve {volume.name} --victim {victim}",
+        f"hasys data volume resolve {volume.name} --victim {victim}",
         next(node for node in volume.nodes if node != victim),
     )
     by_node = await query_states(cluster, volume)
@@ -172,7 +172,7 @@ async def verify(
     cluster: Client, volume: VolumeInfo, on_progress: ProgressCallback = ignore_progress, *, repair: bool
 ) -> None:
     """Compare all blocks of both replicas. Raises :class:`Refused` if some differ and ``repair`` is not set."""
-    description, by_node = f"hasys volume verify {volume.name}", await query_states(cluster, volume)
+    description, by_node = f"hasys data verify {volume.name}", await query_states(cluster, volume)
     if _disconnected_nodes(by_node):
         raise Refused(
             msg(

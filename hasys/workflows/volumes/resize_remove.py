@@ -30,7 +30,7 @@ async def grow(cluster: Client, volume: VolumeInfo, size: int, on_progress: Prog
 
     ``size`` is the new size of the backing storage in bytes, or 0 if that storage has already been enlarged.
     """
-    description, by_node = f"hasys volume grow {volume.name}", await query_states(cluster, volume)
+    description, by_node = f"hasys data volume grow {volume.name}", await query_states(cluster, volume)
     for state in by_node.values():
         if "down" in state or state["disk"] != UP_TO_DATE or any(p["disk"] != UP_TO_DATE for p in state["peers"]):
             raise Refused(
@@ -78,7 +78,7 @@ async def remove(
     cluster: Client, name: str, group: str, on_progress: ProgressCallback = ignore_progress, *, erase: bool
 ) -> None:
     """Delete the volume object, then the DRBD resource on each node. The data is kept unless ``erase`` is set."""
-    description, matches = f"hasys volume remove {name}", await list_volumes(cluster, name, group)
+    description, matches = f"hasys data volume remove {name}", await list_volumes(cluster, name, group)
     nodes: Sequence[str] = matches[0].nodes if matches else await eligible_nodes(cluster)
     replies = await asyncio.gather(*(call_step(cluster, node, volume_steps.known(name), description) for node in nodes))
     plans = {node: from_json(reply["plan"]) for node, reply in zip(nodes, replies, strict=True) if "plan" in reply}

@@ -73,7 +73,7 @@ def test_addresses_are_adopted_and_handed_back_after_a_switchover(lab: Keepalive
     notified = lab.notifications(other(first))
     assert notified[-1] == "MASTER"
 
-    adopt(cluster, first, "keepalived", "--revert")
+    adopt(cluster, first, "keepalived", "--undo")
     assert (lab.running_on(), phases(cluster)) == (BOTH, set())
     assert lab.lost_packets(since) == 0
     assert lab.wait_holders() == holders
@@ -86,7 +86,7 @@ def test_client_misses_nothing_in_repeated_adoptions(lab: KeepalivedLab) -> None
     began, missed = time.monotonic(), []
     notified = lab.notifications(lab.holders[VIP])
     for number in range(ROUNDS):
-        for options, running in (((), []), (("--revert",), BOTH)):
+        for options, running in (((), []), (("--undo",), BOTH)):
             since = time.monotonic()
             adopt(lab.cluster, BOTH[number % 2], "keepalived", *options)
             assert (lab.running_on(), lab.wait_holders()) == (running, lab.holders)
@@ -109,7 +109,7 @@ def test_killed_handover_ends_with_one_manager(lab: KeepalivedLab, victim: str, 
             if victim == "store":  # Without a majority, the leases would end.
                 return
 
-    for options in ((), ("--revert",)):
+    for options in ((), ("--undo",)):
         interrupt(cluster, "n1", "keepalived", phase, kill, *options)
         final = wait_final_phase(cluster)
         assert lab.running_on() == ([] if final == "Adopted" else BOTH)
@@ -136,13 +136,13 @@ def test_failover_and_reboot_under_hasys_then_reversal_without_the_lost_node(lab
 
     lab.lab.power_off("n1")
     cluster.wait(lambda status: any(node["state"] == "Lost" for node in status["nodes"]), 30, "n1 to be lost")
-    result = run_adopt(cluster, "n2", "keepalived", "--revert", "--yes")
+    result = run_adopt(cluster, "n2", "keepalived", "--undo", "--yes")
     assert has_message(result.stderr, "adoption.awaiting_nodes", names="n1"), result.stdout + result.stderr
     assert lab.running_on() == ["n2"]
     lab.lab.power_on("n1")
     cluster.wait_ready()
     until(lambda: lab.running_on() == BOTH, 60, "n1 to start keepalived")
-    adopt(cluster, "n2", "keepalived", "--revert")
+    adopt(cluster, "n2", "keepalived", "--undo")
     assert phases(cluster) == set()
     assert_keepalived_fails_over(lab)
 
@@ -163,7 +163,7 @@ def test_power_loss_of_a_holder_during_the_adoption_ends_with_one_manager(lab: K
 
 @pytest.mark.long
 @pytest.mark.parametrize("phase", range(3))
-@pytest.mark.parametrize("options", [(), ("--revert",)], ids=["adoption", "reversal"])
+@pytest.mark.parametrize("options", [(), ("--undo",)], ids=["adoption", "reversal"])
 def test_frozen_hasys_beside_a_running_keepalived_never_causes_two_holders(
     lab: KeepalivedLab, options: tuple[str, ...], phase: int
 ) -> None:
@@ -187,11 +187,11 @@ def test_reversal_is_abandoned_if_keepalived_would_not_manage_the_address(lab: K
     adopt(cluster, "n1", "keepalived")
     since = time.monotonic()
     machine.run("sh", "-c", f"cp {CONFIG_PATH} /root/saved.conf; sed -i /label/d {CONFIG_PATH}")
-    result = run_adopt(cluster, "n1", "keepalived", "--revert", "--yes")
+    result = run_adopt(cluster, "n1", "keepalived", "--undo", "--yes")
     assert has_message(result.stderr, "adopt_keepalived.address_removed"), result.stdout + result.stderr
     assert (lab.running_on(), phases(cluster), lab.lost_packets(since)) == ([], {"Adopted"}, 0)
     machine.run("cp", "/root/saved.conf", CONFIG_PATH)
-    adopt(cluster, "n1", "keepalived", "--revert")
+    adopt(cluster, "n1", "keepalived", "--undo")
 
 
 @pytest.mark.long

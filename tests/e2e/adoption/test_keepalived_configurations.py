@@ -76,7 +76,7 @@ def test_no_packet_is_lost_and_no_program_is_restarted(lab: KeepalivedLab, name:
 
     before = describe_service()
     assert bool(before) == (name in ("sync-group-with-a-daemon", "excluded-address-and-route"))
-    for options in ((), ("--revert",), (), ("--revert",)):
+    for options in ((), ("--undo",), (), ("--undo",)):
         adopt(lab.cluster, "n2", "keepalived", *options)
         assert (lab.wait_holders(), describe_service(), lab.lost_packets(since)) == (holders, before, 0)
     n1.run("systemctl", "stop", "keepalived")

@@ -168,12 +168,12 @@ class Pair:
         adopt(self.cluster, "n2", "keepalived")
         self.manager, key = "hasys", "program:/etc/keepalived/notify"
         self.cluster.wait(lambda status: key in str(status), TIMEOUT_SECONDS, "the comparison of the nodes")
-        self.cluster.hasys("diff", "web", "--accept", key)
+        self.cluster.hasys("doctor", "diff", "web", "--accept", key)
         self.cluster.wait_redundant("web", TIMEOUT_SECONDS)
 
     def revert(self) -> None:
         self.cluster.wait_ready(TIMEOUT_SECONDS)
-        adopt(self.cluster, "n1", "keepalived", "--revert")
+        adopt(self.cluster, "n1", "keepalived", "--undo")
         self.manager = "keepalived"
 
 
@@ -319,7 +319,7 @@ def test_standby_that_is_added_later_runs_only_on_the_standby(pair: Pair) -> Non
     apply("new", "run", "standby")
     assert wait_for_calls("n1", "new.run") == ["old.run", "new.run"]
     for name in ("old", "new"):
-        pair.cluster.hasys("delete", "command", name, "-g", "web")
+        pair.cluster.hasys("config", "delete", "command", name, "-g", "web")
     pair.revert()
 
 

@@ -91,8 +91,8 @@ def test_database_is_adopted_and_handed_back_in_place(lab: PacemakerLab) -> None
     with undisturbed(lab, holder):
         assert SECRET not in adopt(lab.cluster, other(holder), "pacemaker")
         assert_manager(lab, "Adopted", holder)
-        assert SECRET not in lab.cluster.hasys("get", "groups", "-o", "json")
-        adopt(lab.cluster, holder, "pacemaker", "--revert")
+        assert SECRET not in lab.cluster.hasys("config", "get", "groups", "-o", "json")
+        adopt(lab.cluster, holder, "pacemaker", "--undo")
         assert_manager(lab, "Reverted", holder)
     assert lab.configuration() == configuration
 
@@ -105,7 +105,7 @@ def test_client_misses_nothing_in_repeated_adoptions(lab: PacemakerLab, writer: 
     for number in range(ROUNDS):
         began = time.monotonic()
         with undisturbed(lab, holder):
-            for options, phase in (((), "Adopted"), (("--revert",), "Reverted")):
+            for options, phase in (((), "Adopted"), (("--undo",), "Reverted")):
                 adopt(lab.cluster, BOTH[number % 2], "pacemaker", *options)
                 assert_manager(lab, phase, holder)
         assert lab.configuration() == configuration
@@ -135,7 +135,7 @@ def test_killed_handover_ends_with_one_manager(lab: PacemakerLab, victim: str, p
             cluster.machine(holder if victim == "holder" else other(holder)).kill("agent")
 
     with undisturbed(lab, holder):
-        for options in ((), ("--revert",)):
+        for options in ((), ("--undo",)):
             interrupt(cluster, "n1", "pacemaker", phase, kill_agent, *options)
             final = wait_final_phase(cluster)
             print(f"\n{victim} killed in phase {phase} {' '.join(options)}: {final}")
@@ -161,7 +161,7 @@ def test_failover_fences_what_pacemaker_started_and_pacemaker_fails_over_again(
     cluster.settle(GROUP, timeout=TIMEOUT_SECONDS)
 
     with undisturbed(lab, other(first)):
-        adopt(cluster, first, "pacemaker", "--revert")
+        adopt(cluster, first, "pacemaker", "--undo")
         assert_manager(lab, "Reverted", other(first))
     settings = cluster.machine(other(first)).run("systemctl", "show", "--property=Restart,DropInPaths", WEB_UNIT)
     assert ("Restart=no" in settings, "hasys" in settings) == (True, False)
@@ -191,7 +191,7 @@ def test_pacemaker_stays_off_after_reboots_and_can_still_take_the_service_back(l
         assert lab.running_on() == []
     holder = cluster.wait_redundant(GROUP, TIMEOUT_SECONDS)
     with undisturbed(lab, holder):
-        adopt(cluster, "n1", "pacemaker", "--revert")
+        adopt(cluster, "n1", "pacemaker", "--undo")
         assert_manager(lab, "Reverted", holder)
     assert lab.configuration() == configuration
 
@@ -203,7 +203,7 @@ def test_power_loss_of_the_holder_in_a_handover_ends_with_one_manager(
     lab: PacemakerLab, direction: str, phase: int
 ) -> None:
     cluster, holder = lab.cluster, lab.holder()
-    options = ("--revert",) if direction == "reversal" else ()
+    options = ("--undo",) if direction == "reversal" else ()
     if options:
         adopt(cluster, holder, "pacemaker")
         cluster.wait_redundant(GROUP, TIMEOUT_SECONDS)
@@ -218,7 +218,7 @@ def test_power_loss_of_the_holder_in_a_handover_ends_with_one_manager(
     cluster.wait_ready(TIMEOUT_SECONDS)
     until(lambda: lab.running_on() == ([] if final == "Adopted" else BOTH), TIMEOUT_SECONDS, "the node to catch up")
     assert_manager(lab, final, other(holder))
-    repeat_command(lab, "--revert")
+    repeat_command(lab, "--undo")
     lab.wait_online()
 
 
@@ -230,12 +230,12 @@ def test_reversal_is_abandoned_if_a_constraint_would_move_the_service(lab: Pacem
     adopt(cluster, "n1", "pacemaker")
     switch_over(lab, other(preferred))
     with undisturbed(lab, other(preferred)):
-        result = run_adopt(cluster, "n1", "pacemaker", "--revert", "--yes")
+        result = run_adopt(cluster, "n1", "pacemaker", "--undo", "--yes")
         assert has_message(result.stderr, "pacemaker_adoption.would_move", node=preferred), result.stderr
         assert_manager(lab, "Adopted", other(preferred))
     switch_over(lab, preferred)
     with undisturbed(lab, preferred):
-        adopt(cluster, "n1", "pacemaker", "--revert")
+        adopt(cluster, "n1", "pacemaker", "--undo")
         assert_manager(lab, "Reverted", preferred)
     lab.crm("configure", "delete", "prefer")
 
@@ -254,7 +254,7 @@ def test_rule_on_a_transient_attribute_does_not_stop_the_service_after_the_rever
         adopt(cluster, "n1", "pacemaker")
         for machine in lab.machines:  # After a reboot, the probe finds the agent stopped and sets no attribute.
             machine.run("sh", "-c", "rm /run/ping-* /run/resource-agents/ping-* || true")
-        adopt(cluster, "n1", "pacemaker", "--revert")
+        adopt(cluster, "n1", "pacemaker", "--undo")
         assert_manager(lab, "Reverted", holder)
     lab.crm("configure", "delete", "connected", "ping-clone", "ping")
 
@@ -284,7 +284,7 @@ def test_nothing_changes_while_there_is_an_obstacle(lab: PacemakerLab) -> None:
 
         configuration = lab.configuration()
         adopt(cluster, holder, "pacemaker")
-        adopt(cluster, holder, "pacemaker", "--revert")
+        adopt(cluster, holder, "pacemaker", "--undo")
         assert lab.configuration() == configuration  # It still has maintenance-mode=false.
 
 
@@ -294,7 +294,7 @@ def test_three_nodes_that_would_fence_themselves_without_quorum() -> None:
         lab.configure("property no-quorum-policy=suicide\n")
         holder = lab.wait_running()
         with undisturbed(lab, holder):
-            for options, phase in (((), "Adopted"), (("--revert",), "Reverted")):
+            for options, phase in (((), "Adopted"), (("--undo",), "Reverted")):
                 adopt(lab.cluster, "n3", "pacemaker", *options)
                 assert_manager(lab, phase, holder)
         assert not lab.was_fencing_requested()

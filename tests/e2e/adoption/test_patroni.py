@@ -92,7 +92,7 @@ def test_kill_of_the_command_in_every_phase_changes_nothing() -> None:
             adoption.interrupt(cluster, "n1", "patroni", phase, lambda: None)
             assert adoption.wait_final_phase(cluster) == "Adopted"
             patroni.wait_managed_by_hasys()
-            adoption.interrupt(cluster, "n1", "patroni", phase, lambda: None, "--revert")
+            adoption.interrupt(cluster, "n1", "patroni", phase, lambda: None, "--undo")
             # The last phase is so short that the command may have deleted the group before it was killed.
             until(lambda: adoption.phases(cluster) <= {"Reverted"}, TIMEOUT_SECONDS, "the reversal to end", every=0.5)
             if adoption.phases(cluster):
@@ -109,7 +109,7 @@ def test_kill_of_each_agent_in_every_phase_leaves_exactly_one_manager() -> None:
         cluster, postmasters, start = patroni.cluster, patroni.postmasters(), time.monotonic()
 
         def run_with_kills(victim: str, phases: tuple[str, ...], *options: str) -> None:
-            command = ["env", "PYTHONUNBUFFERED=1", *cluster.command("adopt", "patroni", "--yes", *options)]
+            command = ["env", "PYTHONUNBUFFERED=1", *cluster.command("protect", "--from", "patroni", "--yes", *options)]
             with subprocess.Popen(
                 cluster.machine("n1").command(*command), stdout=subprocess.PIPE, text=True
             ) as process:
@@ -124,7 +124,7 @@ def test_kill_of_each_agent_in_every_phase_leaves_exactly_one_manager() -> None:
         for victim in ("n1", "n2"):
             run_with_kills(victim, adoption.PHASE_LINES[0])
             patroni.wait_managed_by_hasys()
-            run_with_kills(victim, adoption.PHASE_LINES[1], "--revert")
+            run_with_kills(victim, adoption.PHASE_LINES[1], "--undo")
             patroni.wait_managed_by_patroni()
             patroni.assert_no_trace_of_hasys()
             assert patroni.postmasters() == postmasters
@@ -249,13 +249,13 @@ def test_failed_takeover_and_failed_reversal_leave_the_servers_running() -> None
 
         patroni.adopt()
         patroni.query("n1", "select pg_create_physical_replication_slot('backup')")
-        refusal = adoption.run_adopt(cluster, "n1", "patroni", "--yes", "--revert").stderr
+        refusal = adoption.run_adopt(cluster, "n1", "patroni", "--yes", "--undo").stderr
         assert has_message(refusal, "adopt_patroni.unknown_slots", names="backup"), refusal
         patroni.patronictl("edit-config", "--force", "--set", "ignore_slots=[{name: backup}]")
         patroni.wait_managed_by_hasys()
         drop_in = patroni.machines["n2"].disk / f"systemd/system/{patroni.unit}.d/broken.conf"
         drop_in.write_text("[Service]\nExecStartPre=/bin/false\n")
-        assert "was abandoned" in adoption.run_adopt(cluster, "n1", "patroni", "--yes", "--revert").stderr
+        assert "was abandoned" in adoption.run_adopt(cluster, "n1", "patroni", "--yes", "--undo").stderr
         drop_in.unlink()
         patroni.wait_managed_by_hasys()
         patroni.revert()
@@ -353,7 +353,7 @@ def test_replica_that_was_added_at_another_site_stops_and_keeps_its_data_after_t
         booted.disk_at(remote, "/var/lib/postgresql")
         remote.run("pg_createcluster", database.version(), "main", timeout=TIMEOUT_SECONDS)
         patroni.adopt()
-        spec = json.loads(cluster.hasys("get", "group", GROUP, "-o", "json"))["spec"]
+        spec = json.loads(cluster.hasys("config", "get", "group", GROUP, "-o", "json"))["spec"]
         spec["nodes"].append({"name": "dr1"})
         cluster.apply(
             json.dumps({"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": GROUP}, "spec": spec})

@@ -1,4 +1,4 @@
-"""Test the move from a real Patroni with ``hasys import``, which restarts the database."""
+"""Test the move from a real Patroni with ``hasys config import``, which restarts the database."""
 
 import pytest
 import yaml
@@ -14,7 +14,7 @@ ROLE_FILE = "/var/lib/postgresql/role"
 
 def import_with_address(patroni: PatroniLab) -> str:
     options = ("--dynamic=-", "--node=n1", "--node=n2", "--leader=n1", f"--address={VIP}/24")
-    command = patroni.cluster.command("import", "patroni", patroni.config, *options)
+    command = patroni.cluster.command("config", "import", "patroni", patroni.config, *options)
     return patroni.machines["n1"].run(*command, feed=patroni.patronictl("show-config"), timeout=TIMEOUT_SECONDS)
 
 

@@ -20,7 +20,7 @@ DISK_CACHE_SECONDS = 2.0
 
 def assert_handed_back_in_place(lab: KeepalivedLab) -> None:
     holders, since = lab.wait_holders(), time.monotonic()
-    adopt(lab.cluster, "n1", "keepalived", "--revert")
+    adopt(lab.cluster, "n1", "keepalived", "--undo")
     assert (lab.running_on(), phases(lab.cluster)) == (BOTH, set())
     assert (lab.wait_holders(), lab.lost_packets(since)) == (holders, 0)
 
@@ -86,7 +86,7 @@ def test_pacemaker_is_adopted_and_handed_back_after_a_switchover() -> None:
         cluster.hasys("switchover", pacemaker.GROUP, "--to", second, timeout=pacemaker.TIMEOUT_SECONDS)
         cluster.wait_running(pacemaker.GROUP, second, pacemaker.TIMEOUT_SECONDS)
         pids = lab.service_pids(second)
-        adopt(cluster, first, "pacemaker", "--revert")
+        adopt(cluster, first, "pacemaker", "--undo")
         assert (lab.wait_running(), lab.service_pids(second)) == (second, pids)
         lab.watch.assert_never_two(since)
 

@@ -52,7 +52,7 @@ class Disaster:
         self.office[name].run(f"mount {self._share} /mnt/backup")
 
     def list_directories(self, node: str) -> list[str]:
-        objects = json.loads(self.office[node].run("hasys get directories -o json").output)["items"]
+        objects = json.loads(self.office[node].run("hasys config get directories -o json").output)["items"]
         return [item["spec"]["path"] for item in objects]
 
     def overwrite(self, node: str, *paths: str) -> None:

@@ -56,7 +56,7 @@ class Office(Servers):
     def replace_member(self, name: str, survivor: str, timeout: str = "90s") -> None:
         """Let the machine of :meth:`swap_machine` join the cluster as ``name``."""
         self.wait_success(survivor, f"hasys status | grep 'hasys node replace {name} {name}'")
-        command = f"hasys member replace {name} {name} --address {ADDRESSES['n4']} --yes"
+        command = f"hasys node replace {name} {name} --address {ADDRESSES['n4']} --yes"
         instructions = self.sh(survivor, f"{command} --timeout 1s", check=False).output
         self.sh(name, re.findall(r"hasys join \S{20,}", instructions)[-1], "y")
         self.wait_success(survivor, f"hasys status -o wide | grep '{name} .*Drained'")

@@ -59,7 +59,7 @@ def schedules(office: Office) -> str:
 
 def assert_standby_is_complete(office: Office, group: str) -> None:
     """The status can be older than the last write, so compare the nodes now."""
-    report = json.loads(office["n1"].run(f"hasys diff {group} --json").output)
+    report = json.loads(office["n1"].run(f"hasys doctor diff {group} -o json").output)
     assert [item["message"] for item in report["differences"] if item["severity"] == "Breaking"] == []
 
 

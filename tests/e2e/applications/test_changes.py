@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1200)]
 
 SECOND_ADDRESS = "192.0.2.126"
 SITE_AND_DATABASE = Software(["nginx postgresql cron"])
-INSTALL_SITE = f"hasys module install website --group shop --set address={VIP}/24 --yes"
+INSTALL_SITE = f"hasys protect --module website --group shop --set address={VIP}/24 --yes"
 JOB = "/etc/cron.d/report"
 CHANGE = "hasys protect --group shop --proof none --yes"
 STARTS_ONLY_IF_ENABLED = r"""
@@ -83,11 +83,11 @@ def test_groups_on_different_nodes_become_one_application(images: Images) -> Non
         assert has_message(output, "proof.plan_none")
         assert not has_message(output, "protect.redundant")
         office.sh("n1", f"hasys protect mariadb --group db --address {SECOND_ADDRESS} --yes")
-        office.wait_success("n1", f"hasys diff shop -o json | grep -F '{advice}'")
+        office.wait_success("n1", f"hasys doctor diff shop -o json | grep -F '{advice}'")
         office.sh("n1", f"hasys status shop | grep 'not redundant' && {advice} --dry-run")
         office.sh("n1", "hasys protect php8.2-fpm --group php --path /data/invoices --yes")
         for group, module in (("shop", "website"), ("db", "mariadb")):
-            office["n1"].run(f"hasys get group {group} -o yaml | grep 'name: {module}'")
+            office["n1"].run(f"hasys config get group {group} -o yaml | grep 'name: {module}'")
         assert "orders=1 uploads=1 invoices=1" in fetch(office, "/?add=1")
         move(office, "n2", "db")
         office.sh("n2", "mariadb -e 'insert into shop.orders values (2)'")
@@ -100,7 +100,7 @@ def test_groups_on_different_nodes_become_one_application(images: Images) -> Non
         assert "host=n2 orders=3 uploads=2 invoices=2" in fetch(office, "/?add=3")
         starts = office.sh("n2", "systemctl show -P ExecMainStartTimestampMonotonic mariadb php8.2-fpm nginx | cat")
         assert (times := list(map(int, re.findall(r"\d{4,}", starts.output))))[-1] > max(times[:-1])
-        office.sh("n2", f"ip address | grep {SECOND_ADDRESS} && hasys directory compare shop; hasys quarantine list")
+        office.sh("n2", f"ip address | grep {SECOND_ADDRESS} && hasys data verify shop; hasys data quarantine list")
         removal = refusal(office, "n1", "hasys unprotect shop --unit mariadb --yes")
         office.sh("n1", f"{removal[removal.index('hasys unprotect') :]} --yes")
         office.sh("n2", "systemctl is-enabled mariadb && mariadb-dump --all-databases >/dev/null")

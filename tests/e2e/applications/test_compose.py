@@ -96,7 +96,7 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
         assert "web:/notes" in refusal.output
         office.sh("n1", f"hasys protect my-wiki --group wiki --address {VIP} --skip web:/notes --proof none", "y")
         office.sh("n1", "docker run --rm $(docker images -q hasys-saved) grep note /notes")
-        office.sh("n1", "hasys diff wiki", check=False)
+        office.sh("n1", "hasys doctor diff wiki", check=False)
         office.wait_redundant("wiki")
         add_record(office, 1)
 
@@ -109,8 +109,8 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
         office.sh("n2", f"kill -9 $(docker inspect -f '{{{{.State.Pid}}}}' {WEB})")
         add_record(office, 3)
         office.sh("n2", "journalctl -u compose-my-wiki | grep 'restarting web'")
-        office.wait_success("n2", "hasys diff wiki | grep '^n1 .*wiki:latest'")
-        office.sh("n2", "hasys diff wiki --fix --yes")
+        office.wait_success("n2", "hasys doctor diff wiki | grep '^n1 .*wiki:latest'")
+        office.sh("n2", "hasys doctor diff wiki --fix --yes")
         office.wait_redundant("wiki")
 
         # Without the override, the worker runs outside the slice. The loop keeps hasys from recreating it yet.
@@ -125,7 +125,7 @@ def test_project_survives_a_power_loss_an_update_and_a_fence(images: Images, com
         office.wait_success("n2", NO_CONTAINER)
         check_start_without_the_override(office, compose)
         office.sh("n1", f"docker exec {WEB} sh -c 'echo note >/later'")
-        office.wait_success("n1", "hasys diff wiki | grep web:/later")
+        office.wait_success("n1", "hasys doctor diff wiki | grep web:/later")
 
         office.sh("n1", "hasys unprotect wiki --yes")
         add_record(office, 5, "192.0.2.11")

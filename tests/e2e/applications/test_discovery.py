@@ -68,12 +68,12 @@ def check_dependents_return(office: Office) -> None:
     n2.run(f"{DEPENDENTS}systemctl start mailer indexer")
     office.sh("n2", "hasys protect mailer indexer --group shop --proof none --yes")
     n2.run("systemctl start exporter")
-    office.wait_success("n2", "hasys get monitors | grep 'shop-mariadb-answers.*Ok'")
+    office.wait_success("n2", "hasys config get monitors | grep 'shop-mariadb-answers.*Ok'")
     for fault in ("rm /run/mysqld/mysqld.sock", "systemctl kill -s KILL mariadb"):
         pid = n2.run(f"systemctl show -P MainPID mariadb; {fault}").output.split()[0]
         units = " && ".join(f"systemctl is-active {name}" for name in ("mariadb", "mailer", "indexer", "exporter"))
         office.wait_success("n2", f"test ! -e /proc/{pid} && {units}")
-        office.wait_success("n2", "hasys get group shop -o yaml | grep 'phase: Running'")
+        office.wait_success("n2", "hasys config get group shop -o yaml | grep 'phase: Running'")
     assert "restarting together with mariadb.service" in n2.run("hasys events --reason ResourceRestarted").output
 
 
@@ -99,7 +99,7 @@ def test_idle_stack_moves_together_and_is_given_back(images):
         assert not missing_output(step, office.sh(step.machine, step.text).output)
         office.wait_redundant("shop")
         for name in ("mariadb", "php8-2-fpm", "nginx"):
-            office.wait_success("n1", f"hasys get monitors | grep 'shop-{name}-answers.*Ok'")
+            office.wait_success("n1", f"hasys config get monitors | grep 'shop-{name}-answers.*Ok'")
         office.sh("n1", "hasys switchover shop --to n2 --yes")
         assert {"host=n2", "orders=1", "uploads=1", "visits=2"} <= set(get("192.0.2.127").split())
         check_dependents_return(office)

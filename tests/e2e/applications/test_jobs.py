@@ -58,7 +58,7 @@ _EACH_MINUTE = ("cron", "hourly", "dump", "plain")
 
 def wait_for(office: Office, node: str, command: str, seconds: float = 90) -> None:
     if not wait_until(lambda: office[node].run(command, check=False).status == 0, seconds, 1):
-        report = "hasys status nginx; hasys diff nginx; systemctl list-timers --all; ps -eo pid,cgroup:70,args"
+        report = "hasys status nginx; hasys doctor diff nginx; systemctl list-timers --all; ps -eo pid,cgroup:70,args"
         office.sh(node, f"({report}; tail /var/log/jobs/*; journalctl -n 40) | cat", check=False)
         pytest.fail(f"{node}# {command}")
 
@@ -98,7 +98,9 @@ def test_jobs_follow_the_group_and_return(images: Images) -> None:
             "n2", "systemctl start hasys-jobs-nginx-logrotate.service relative.service && ls /var/www/html/site.log.1"
         )
         office.sh(
-            "n2", "hasys status nginx; hasys get jobs; hasys diff nginx; crontab -l; hasys events | grep JobInterrupted"
+            "n2",
+            "hasys status nginx; hasys config get jobs; hasys doctor diff nginx; crontab -l; "
+            "hasys events | grep JobInterrupted",
         )
 
         # The stamps of n1 are now older than the last run.
@@ -190,11 +192,11 @@ def test_jobs_reach_an_empty_standby_and_can_be_changed(images: Images) -> None:
             "crontab -lu deploy | sed 's/^0 0 30 2/* * * */; $a @daily ls /var/www/sesame /var/www' "
             "| crontab -u deploy -",
         )
-        wait_for(office, "n1", "hasys diff nginx --json | grep unprotected-job")
-        office.sh("n1", "hasys diff nginx --fix --yes", check=False)
+        wait_for(office, "n1", "hasys doctor diff nginx -o json | grep unprotected-job")
+        office.sh("n1", "hasys doctor diff nginx --fix --yes", check=False)
         office.sh("n2", "crontab -lu deploy | grep '^[*]'")
         advice = re.findall(
-            r"'(hasys protect [^']*--path[^']*)'", office.sh("n1", "hasys diff nginx", check=False).output
+            r"'(hasys protect [^']*--path[^']*)'", office.sh("n1", "hasys doctor diff nginx", check=False).output
         )
         office.sh("n1", f"{advice[0]} report.timer --proof none --yes")
         office.sh("n1", "grep -rl report.timer /etc/hasys && { grep -rl sesame /etc/hasys; [ $? = 1 ]; }")

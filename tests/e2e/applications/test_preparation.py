@@ -64,9 +64,9 @@ def test_module_is_protected_and_repaired_in_a_closed_network(images):
 
         first.run("echo NEW=1 >>/etc/site.env")
         second.run("rm /opt/site/bin/warm-1 /usr/sbin/nginx")
-        office.wait_success("n1", "hasys diff web | grep 'Breaking.*/usr/sbin/nginx'")
-        assert office.sh("n1", "hasys diff web --fix", "n", check=False).status == 1
-        office.sh("n2", "hasys diff web --fix", "y")
+        office.wait_success("n1", "hasys doctor diff web | grep 'Breaking.*/usr/sbin/nginx'")
+        assert office.sh("n1", "hasys doctor diff web --fix", "n", check=False).status == 1
+        office.sh("n2", "hasys doctor diff web --fix", "y")
         office.sh("n1", "hasys switchover web --to n2 --yes")
         office.wait_page(f"http://{VIP}/", "Hello")
 
@@ -88,8 +88,10 @@ def test_later_plugin_is_installed_although_its_settings_are_a_read_only_replica
             office[name].run("DEBIAN_FRONTEND=noninteractive apt-get -y purge php8.2-mysql")
         office.sh("n1", f"hasys protect nginx mariadb --group shop --address {VIP} --proof none --yes")
         office["n1"].run("DEBIAN_FRONTEND=noninteractive apt-get -y install php-mysql")
-        office.wait_success("n1", "hasys diff shop | grep 'Breaking.*mysql'")
-        assert office.sh("n1", "hasys diff shop --fix --yes", check=False).status == 0, office.read_job_logs("n2")
+        office.wait_success("n1", "hasys doctor diff shop | grep 'Breaking.*mysql'")
+        assert office.sh("n1", "hasys doctor diff shop --fix --yes", check=False).status == 0, office.read_job_logs(
+            "n2"
+        )
         office["n2"].run("! dpkg --audit | grep . && ! touch /etc/php/file")
         office.wait_redundant("shop")
         office.sh("n1", "hasys switchover shop --to n2 --yes")

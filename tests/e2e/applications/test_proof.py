@@ -125,12 +125,14 @@ def test_failed_drill_keeps_the_exit_status_and_a_later_drill_clears_it(images) 
         office.sh("n1", f"{REPAIR}; hasys protect --group shop --proof drill --yes && hasys status")
         assert (read_group(office)["redundant"], proof_on_n2(office)) == (True, ("Drill", "Passed"))
         office.sh("n1", f"hasys protect --group shop --url http://{VIP}/index.php --proof none --yes")
-        assert "index.php" in office["n1"].run("hasys get monitor/shop-proof -o yaml").output
+        assert "index.php" in office["n1"].run("hasys config get monitor/shop-proof -o yaml").output
 
 
 def test_standby_drills_by_itself(images) -> None:
     with open_office(images, STATIC_SITE, second=STATIC_SITE) as office:
         office.sh("n1", f"hasys protect nginx --address {VIP} --url http://{VIP}/ --proof none --yes")
         assert read_group(office)["proofs"] == []
-        office.sh("n1", "hasys get monitor/nginx-proof -o yaml | sed '/automatic/s/false/true/' | hasys apply -f -")
+        office.sh(
+            "n1", "hasys config get monitor/nginx-proof -o yaml | sed '/automatic/s/false/true/' | hasys apply -f -"
+        )
         assert until(lambda: proof_on_n2(office), 120, "the automatic drill", every=3) == ("Drill", "Passed")

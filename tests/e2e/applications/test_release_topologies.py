@@ -112,7 +112,9 @@ def _start_on_shared_disk(office: Office, disk: str) -> None:
 
 def _find_long_backoff(office: Office) -> dict[str, Any]:
     """Return the status of the group if its next retry is 40 seconds after its last failure."""
-    status: dict[str, Any] = json.loads(office["n2"].run("hasys get groups -o json").output)["items"][0]["status"]
+    status: dict[str, Any] = json.loads(office["n2"].run("hasys config get groups -o json").output)["items"][0][
+        "status"
+    ]
     failure = status.get("failures", {}).get(status["assignment"]["node"], {})
     return status if status["phase"] == "Failed" and failure.get("count", 0) >= 4 else {}
 
@@ -192,7 +194,7 @@ def test_remote_site_refuses_an_older_program(office: Office) -> None:
     )
     for name in ("n1", "n2", "w"):
         office[name].power_off()
-    office.wait_success("dr1", "hasys site recover --others-are-off --yes")
+    office.wait_success("dr1", "hasys cluster site recover --others-are-off --yes")
     print(wait_refused(office, "dr1", address=_REMOTE_VIP))
     install_board(office, "dr1", 2)
     wait_served(office, 2, address=_REMOTE_VIP)

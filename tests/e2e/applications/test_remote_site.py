@@ -32,15 +32,15 @@ def test_application_and_its_job_continue_after_the_loss_of_the_primary_site(ima
         office.sh("n1", f"hasys protect --group shop --address {VIP} --proof none --yes")
         office.wait_page(f"http://{VIP}/?add=1", "orders=1")
 
-        added = office.sh("n1", f"hasys member add dr1 --role Observer --site busan --address {ADDRESSES['dr1']}")
+        added = office.sh("n1", f"hasys node add dr1 --role Observer --site busan --address {ADDRESSES['dr1']}")
         office.sh("dr1", re.findall(r"hasys join \S{20,}", added.output)[-1], "y")
-        office.sh("n1", f"hasys member include dr1 shop --site-address busan={REMOTE_VIP}/24 --timeout 3m --yes")
+        office.sh("n1", f"hasys node include dr1 shop --site-address busan={REMOTE_VIP}/24 --timeout 3m --yes")
         assert "ResourceStopped" not in office.sh("n1", "hasys events shop").output
         office.wait_redundant("shop")
         office["dr1"].run("test ! -e /tmp/ran")
 
         for name in ("w", "n2", "n1"):
             office[name].power_off()
-        office.wait_success("dr1", "hasys site recover --others-are-off --yes")
+        office.wait_success("dr1", "hasys cluster site recover --others-are-off --yes")
         office.wait_page(f"http://{REMOTE_VIP}/", "host=dr1 orders=1 uploads=1 invoices=1")
         office.wait_success("dr1", f"grep dr1 {JOB_LOG}")

@@ -48,7 +48,7 @@ def wait_for_breaking(office: Office, node: str, *keys: str) -> dict[str, str]:
     found: dict[str, str] = {}
 
     def matches() -> bool:
-        report = json.loads(office[node].run("hasys diff shop --json").output)
+        report = json.loads(office[node].run("hasys doctor diff shop -o json").output)
         found.clear()
         found.update({item["key"]: item["message"] for item in report["differences"] if item["severity"] == "Breaking"})
         return not report["unreported"] and set(found) == set(keys)
@@ -56,7 +56,7 @@ def wait_for_breaking(office: Office, node: str, *keys: str) -> dict[str, str]:
     try:
         until(matches, 150, f"the differences {keys}", every=4)
     finally:
-        office.sh(node, "hasys status; hasys diff shop")
+        office.sh(node, "hasys status; hasys doctor diff shop")
     return found
 
 
@@ -100,7 +100,7 @@ def test_later_data_is_reported_until_it_is_added_or_ignored(images: Images) -> 
 
 def test_group_with_only_the_web_server_names_php(images: Images) -> None:
     with open_office(images, SHOP, second=SHOP_PACKAGES) as office:
-        office.sh("n1", f"hasys module install website --group shop --set address={VIP}/24 --yes")
+        office.sh("n1", f"hasys protect --module website --group shop --set address={VIP}/24 --yes")
         (message,) = wait_for_breaking(office, "n1", "service:php8.2-fpm.service").values()
         office.sh("n1", advised(message, "php8.2-fpm.service --group"))
         wait_for_breaking(office, "n1")

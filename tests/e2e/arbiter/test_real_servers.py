@@ -68,7 +68,7 @@ def test_s3() -> None:
     with guest_pair(SeaweedServer) as pair:
         pair.follow("Use an S3 bucket")
         survive_faults(pair)
-        script = "hasys support /tmp/s.tgz; tar -xOf /tmp/s.tgz; journalctl -q; ps -eww -o args e"
+        script = "hasys doctor support /tmp/s.tgz; tar -xOf /tmp/s.tgz; journalctl -q; ps -eww -o args e"
         assert SECRET_KEY not in pair.sh("n2", script)
 
 

@@ -121,7 +121,7 @@ def nodes(image: Path, tmp_path: Path) -> Iterator[Mapping[str, Guest]]:
             stack.callback(started[name].stop)
             started[name].start()
         run(
-            *hasys_command(), "init", "--cluster", "arm", "--out", str(cluster), "--profile", "wan",
+            *hasys_command(), "init", "--cluster", "arm", "--save-to", str(cluster), "--profile", "wan",
             "--node", f"n1={NET}.1", "--node", f"n2={NET}.2", "--witness", f"w={HOST}", timeout=TIMEOUT_SECONDS,
         )  # fmt: skip
         for settings in cluster.glob("*/node.yaml"):

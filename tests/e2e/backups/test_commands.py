@@ -40,8 +40,8 @@ def test_one_command_sets_up_backups_that_plain_restic_reads() -> None:
         listing = json.loads(data(cluster, "backups", "shop", PATH, "-o", "json"))
         assert (f"{PATH}/invoice", 5) in [(item["path"], item["size"]) for item in listing["files"]]
         assert secret_sets(cluster, "n1", repository) == secret_sets(cluster, "n2", repository) != []
-        assert PASSPHRASE not in cluster.hasys("get", "operations", "-o", "json")
-        data(cluster, "backup", "shop", "--off", "--yes")
+        assert PASSPHRASE not in cluster.hasys("config", "get", "operations", "-o", "json")
+        data(cluster, "backup", "shop", "--disable", "--yes")
         assert "backup" not in cluster.group("shop")
 
 
@@ -71,7 +71,7 @@ def test_a_lone_survivor_is_set_up_and_its_peer_fetches_the_passphrase() -> None
         (settings,) = json.loads(data(cluster, "backups", "-o", "json"))["groups"]
         assert (settings["every"], settings["keep"]) == ("0s", "2160h")
 
-        data(cluster, "backup", "shop", "--off", "--yes")
+        data(cluster, "backup", "shop", "--disable", "--yes")
         assert has_message(data(cluster, "backups"), "data_backup.not_set_up")
         assert "shop" in data(cluster, "backups", "--repository", repository)
         data(cluster, "backup", "shop", "--repository", repository)

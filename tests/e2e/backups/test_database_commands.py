@@ -53,7 +53,7 @@ def open_servers() -> Iterator[Cluster]:
 def create_database(cluster: Cluster) -> None:
     first = cluster.machine("n1")
     first.run("pg_ctlcluster", "--skip-systemctl-redirect", database.version(), "main", "start", timeout=60)
-    options = ("--address", "10.77.0.101/24", "--out", str(cluster.lab.record.data / "db.yaml"), "--apply")
+    options = ("--address", "10.77.0.101/24", "--save-to", str(cluster.lab.record.data / "db.yaml"), "--apply")
     first.run("env", f"HOME={first.disk}", *cluster.command("new", "postgresql", *options), timeout=120)
     wait_for_standby(cluster)
 
@@ -190,7 +190,7 @@ def test_a_database_and_a_directory_share_an_encrypted_bucket(cluster: Cluster) 
     assert listing["databases"]["db"]["backups"][0]["type"] == "full"
     assert not Path(database_config(repository, "db")).exists(), "the file is on the host"
     assert b"Salted__" in (files / "s3/backups/shop/pgbackrest/backup/db/backup.info/xl.meta").read_bytes()
-    assert SECRET_KEY not in cluster.hasys("get", "operations", "-o", "json")
+    assert SECRET_KEY not in cluster.hasys("config", "get", "operations", "-o", "json")
     doctor = cluster.on_node("n2", "doctor", "--config", str(cluster.folder / "n2/node.yaml"))
     assert has_message(doctor.stdout, "doctor.backups_deletable")
 

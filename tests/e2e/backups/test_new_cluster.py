@@ -92,7 +92,7 @@ class NewCluster:
         return {line for file in files if file.exists() for line in file.read_text().splitlines()}
 
     def read_group(self) -> dict:
-        return json.loads(self.cluster.hasys("get", "group", "shop", "-o", "json"))
+        return json.loads(self.cluster.hasys("config", "get", "group", "shop", "-o", "json"))
 
 
 @pytest.fixture

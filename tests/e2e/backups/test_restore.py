@@ -172,7 +172,7 @@ def test_files_a_copy_the_whole_group_and_its_undo() -> None:
         machine, standby = site.cluster.machine(active), site.other(active)
         machine.run("touch", f"{PATH}/ransom-note", f"{PATH}/local/cache")
 
-        site.restore("--latest", "--out", str(machine.disk / "copy"), f"{PATH}/page001")
+        site.restore("--latest", "--save-to", str(machine.disk / "copy"), f"{PATH}/page001")
         assert (machine.disk / "copy/srv/page001").read_text() == "good"
 
         site.restore("--latest", "--yes")
@@ -306,7 +306,7 @@ def test_damaged_repository_costs_no_downtime_and_a_failed_or_stopped_group_is_r
 
         active = site.write("evil")
         site.cluster.hasys("stop", "shop")
-        site.restore("--backup", site.good, "--yes", "--on", site.other(active))
+        site.restore("--backup", site.good, "--yes", "--node", site.other(active))
         site.expect_start("good")
         page.run_through("--undo")
         site.expect_start("evil")
@@ -406,7 +406,7 @@ def test_full_disk_cancellation_and_forced_failover() -> None:
         with site.restoring_until(partial(site.is_restored, active, 20)):
             suspend_restore(machine)
         site.expect_refusal("data_restore.too_late", "--cancel")
-        for command in (("delete", "group", "shop"), ("unprotect", "shop", "--yes")):
+        for command in (("config", "delete", "group", "shop"), ("unprotect", "shop", "--yes")):
             with pytest.raises(CommandFailed, match=pattern("data_restore.partly_restored")):
                 cluster.hasys(*command)
         cluster.hasys("failover", "shop", "--force", "--yes", "--to", site.other(active), timeout=120)

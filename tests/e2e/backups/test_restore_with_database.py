@@ -113,7 +113,15 @@ def test_site_that_has_received_half_of_a_restore_waits_for_the_administrator(re
             cluster.lab.power_off(name)
         remote.run("nft", "delete table inet wan")
 
-        recover = ("site", "recover", "--config", str(cluster.folder / "dr1/node.yaml"), "--yes", "--others-are-off")
+        recover = (
+            "cluster",
+            "site",
+            "recover",
+            "--config",
+            str(cluster.folder / "dr1/node.yaml"),
+            "--yes",
+            "--others-are-off",
+        )
         subprocess.run(remote.command(*cluster.command(*recover)), timeout=200, check=False)
         until(
             lambda: has_message(

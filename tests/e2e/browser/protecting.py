@@ -16,7 +16,7 @@ TASK_TIMEOUT_MS = 240_000
 """The time within which a task must end. It allows for a database that starts on a busy machine."""
 
 Approve = Callable[[str], object]
-"""Runs ``hasys approve`` with the code that it is given."""
+"""Runs ``hasys manager approve`` with the code that it is given."""
 
 
 @contextmanager
@@ -45,7 +45,7 @@ def click(scope: Page | Locator, language: str, key: str) -> None:
 
 def approve_task(page: Page, approve: Approve) -> None:
     """Approve the task whose code the dialog shows."""
-    approve(page.get_by_text(re.compile(r"hasys approve \w+")).inner_text().split()[-1])
+    approve(page.get_by_text(re.compile(r"hasys manager approve \w+")).inner_text().split()[-1])
 
 
 def finish_task(

@@ -9,7 +9,7 @@ from tests.e2e.browser.page_texts import button, page_text
 
 TASK_TIMEOUT_MS = 90_000
 Approve = Callable[[str], object]
-"""A function that runs ``hasys approve`` with the given code on a node."""
+"""A function that runs ``hasys manager approve`` with the given code on a node."""
 
 
 def confirm(dialog: Locator, language: str, word: str, key: str) -> None:
@@ -29,7 +29,7 @@ def authorize(
 ) -> None:
     """Wait for ``result``. Meanwhile, enter the password if the page asks for it, and approve the task if told to."""
     prompt = page.get_by_role("dialog", name=page_text(language, "confirm.title"))
-    code = page.locator("[data-task-state=WaitingForApproval]").get_by_text(re.compile(r"^hasys approve \S+$"))
+    code = page.locator("[data-task-state=WaitingForApproval]").get_by_text(re.compile(r"^hasys manager approve \S+$"))
     goal = code if approve else result
     expect(prompt.or_(goal).first).to_be_visible(timeout=timeout_ms)
     if prompt.is_visible():

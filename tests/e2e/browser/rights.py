@@ -3,7 +3,7 @@
 Example::
 
     def test_example(page: Page, set_ceiling: SetCeiling, log_in_as: LogInAs) -> None:
-        set_ceiling("editor")  # Changes that need an administrator now wait for 'hasys approve'.
+        set_ceiling("editor")  # Changes that need an administrator now wait for 'hasys manager approve'.
         viewer = log_in_as("Viewer", groups=["web"])
 """
 
@@ -68,7 +68,7 @@ def log_in_as(browser: Browser, cluster: Cluster, page: Page) -> Iterator[LogInA
             spec = {"person": name, "role": role, "groups": list(groups)}
             access = {"apiVersion": "hasys/v1", "kind": "Access", "metadata": {"name": name}, "spec": spec}
             cluster.apply(json.dumps(access))
-            cleanup.callback(cluster.hasys, "delete", "access", name)
+            cleanup.callback(cluster.hasys, "config", "delete", "access", name)
         token = call_manager(page, "People/Invite", name=name)["path"].partition("#")[2]
         context = browser.new_context(
             ignore_https_errors=True,

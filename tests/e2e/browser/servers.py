@@ -24,7 +24,7 @@ class Rights:
     password: str = ""
     """Entered if the page asks for it."""
     approve: RunCommand | None = None
-    """Starts the ``hasys approve`` command that the page shows, without waiting for its end."""
+    """Starts the ``hasys manager approve`` command that the page shows, without waiting for its end."""
 
 
 NO_RIGHTS = Rights()
@@ -54,7 +54,7 @@ def wait_for(
 ) -> None:
     """Wait until ``goal`` is visible. Confirm the password and approve tasks on the way, and call ``meanwhile``."""
     prompt = page.get_by_role("dialog", name=page_text(language, "confirm.title"))
-    approval, approved = page.get_by_text(re.compile(r"^hasys approve \S+$")), set[str]()
+    approval, approved = page.get_by_text(re.compile(r"^hasys manager approve \S+$")), set[str]()
 
     def advance() -> bool:
         meanwhile()

@@ -102,9 +102,9 @@ def test_farm_is_created_with_its_balancing_rules(page: Page, cluster: Cluster, 
     _click(page, text("review.save"))
     try:
         cluster.lab.http_probe(address, 8090).wait_answer(60)
-        spec = json.loads(cluster.hasys("get", "group", name, "-o", "json"))["spec"]
+        spec = json.loads(cluster.hasys("config", "get", "group", name, "-o", "json"))["spec"]
         assert {node["name"]: node["weight"] for node in spec["nodes"]} == {"n1": 1, "n2": 3}
         assert spec["farm"]["stickyPorts"] == [8090]
         assert not list(find_faults(page, "farm-created", language))
     finally:
-        cluster.hasys("delete", "group", name)
+        cluster.hasys("config", "delete", "group", name)

@@ -31,7 +31,7 @@ def test_page_follows_the_adoption_and_does_not_call_a_returned_service_down(bro
             expect(panel).to_contain_text("hasys protect --from keepalived --undo")
 
             # The command would delete the groups, so it is killed.
-            interrupt(lab.cluster, "n1", "keepalived", 0, lambda: None, "--revert")
+            interrupt(lab.cluster, "n1", "keepalived", 0, lambda: None, "--undo")
             assert wait_final_phase(lab.cluster) == "Reverted"
             expect(panel).to_contain_text("The service was handed back to keepalived")
             expect(page.get_by_text("With keepalived")).to_be_visible()

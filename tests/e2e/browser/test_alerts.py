@@ -50,6 +50,6 @@ def test_group_that_is_down_is_reported_until_it_is_stopped(page: Page, cluster:
         expect(page).to_have_title("hasys")
         expect(icon).to_have_attribute("href", re.compile("mark.svg$"))
     finally:
-        cluster.hasys("delete", "group", "mail")
+        cluster.hasys("config", "delete", "group", "mail")
         cluster.hasys("start", "report")
         cluster.wait_running("report")

@@ -55,7 +55,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         for name in demo.nodes:
             database.install(demo.machine(name), starts=name == "n1")
         n1, manifest = demo.machine("n1"), lab.record.data / "db.yaml"
-        new = demo.command("new", "postgresql", "--address", "10.77.0.102/24", "--out", str(manifest))
+        new = demo.command("new", "postgresql", "--address", "10.77.0.102/24", "--save-to", str(manifest))
         n1.run("env", f"HOME={n1.disk}", *new)
         demo.apply(manifest.read_text())
         demo.apply(replicated_directory.manifest("10.77.0.101"))

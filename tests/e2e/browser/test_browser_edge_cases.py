@@ -39,7 +39,7 @@ def test_list_shows_created_and_deleted_groups_while_the_user_types(page: Page, 
     expect(page.get_by_role("row").filter(has_text="10.77.0.130")).to_be_visible()
     page.keyboard.type("ed")
     expect(field).to_have_value("typed")
-    cluster.hasys("delete", "group", "typed")
+    cluster.hasys("config", "delete", "group", "typed")
     expect(page.get_by_role("row").filter(has_text="10.77.0.130")).to_have_count(0)
 
 

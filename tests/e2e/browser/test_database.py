@@ -27,7 +27,7 @@ def test_group_page_shows_the_mode_the_lag_and_the_archiver(page: Page, cluster:
         file = f"/etc/postgresql/{database.version()}/main/conf.d/archive.conf"
         cluster.machine(name).run("sh", "-c", f'echo "{SETTINGS}" > {file}')
     n1, manifest = cluster.machine("n1"), cluster.lab.record.data / "db.yaml"
-    new = cluster.command("new", "postgresql", "--address", "10.77.0.102/24", "--out", str(manifest))
+    new = cluster.command("new", "postgresql", "--address", "10.77.0.102/24", "--save-to", str(manifest))
     n1.run("env", f"HOME={n1.disk}", *new)
     cluster.apply(manifest.read_text())
     try:
@@ -40,4 +40,4 @@ def test_group_page_shows_the_mode_the_lag_and_the_archiver(page: Page, cluster:
         cluster.hasys("postgresql", "replication", "db", "--mode", "asynchronous", "--yes")
         expect(panel.get_by_text("Replication: Asynchronous")).to_be_visible()
     finally:
-        cluster.hasys("delete", "group", "db", timeout=90)
+        cluster.hasys("config", "delete", "group", "db", timeout=90)

@@ -37,6 +37,6 @@ def test_difference_is_shown_before_a_move_and_can_be_accepted(page: Page, clust
         row.get_by_role("button", name="Revoke acceptance").click()
         expect(row).to_contain_text("n2: Breaking")
     finally:
-        cluster.hasys("delete", "group", "shop")
+        cluster.hasys("config", "delete", "group", "shop")
         for node in ("n1", "n2"):
             cluster.machine(node).run("umount", "--lazy", "/opt")

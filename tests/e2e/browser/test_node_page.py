@@ -42,7 +42,7 @@ def test_monitor_is_limited_to_a_node_in_its_form(page: Page, cluster: Cluster) 
     page.get_by_role("button", name="Review and save").click()
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_text("0 unsaved changes")).to_be_visible()
-    assert json.loads(cluster.hasys("get", "monitor", "monitor", "-g", "report", "-o", "json"))["spec"]["nodes"] == [
-        "n1"
-    ]
-    cluster.hasys("delete", "monitor", "monitor", "-g", "report")
+    assert json.loads(cluster.hasys("config", "get", "monitor", "monitor", "-g", "report", "-o", "json"))["spec"][
+        "nodes"
+    ] == ["n1"]
+    cluster.hasys("config", "delete", "monitor", "monitor", "-g", "report")

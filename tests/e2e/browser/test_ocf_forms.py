@@ -55,9 +55,9 @@ def test_form_has_the_parameters_of_the_agent_and_shows_errors_at_the_field(page
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_text("0 unsaved changes")).to_be_visible()
     try:
-        assert "link: /run/report-link" in cluster.hasys("get", "ocf", "report-ocf", "-o", "yaml")
+        assert "link: /run/report-link" in cluster.hasys("config", "get", "ocf", "report-ocf", "-o", "yaml")
     finally:
-        cluster.hasys("delete", "ocf", "report-ocf")
+        cluster.hasys("config", "delete", "ocf", "report-ocf")
     cluster.wait_running("report")
 
 

@@ -114,6 +114,6 @@ def test_interrupted_replication_is_shown_at_its_link(page: Page, cluster: Clust
         expect_faults(page, {})
         expect(place(page, link)).to_contain_text("Synchronous")
     finally:
-        cluster.hasys("delete", "group", "files", timeout=90)
+        cluster.hasys("config", "delete", "group", "files", timeout=90)
         for node in cluster.nodes:
             cluster.machine(node).run("umount", "--recursive", "--lazy", "/srv")

@@ -103,7 +103,7 @@ def test_mariadb_keeps_its_data_through_protection_a_module_change_and_removal(
         protecting.wait_for_proposal(page, "ko")
         click(page, "ko", "settings.moduleApply")
         finish_task(page, "ko")
-        stored = servers.hasys("get", "group", group, "-o", "yaml")
+        stored = servers.hasys("config", "get", "group", group, "-o", "yaml")
         assert re.search("check-address: .?no", stored)
         assert "고객 DB" in stored
 
@@ -122,7 +122,7 @@ def test_protected_mariadb_restarts_and_changes_its_address(browser: Browser, se
         return shell(servers, "n1", "systemctl show -P MainPID mariadb")
 
     def list_warnings() -> list[str]:
-        events = json.loads(servers.hasys("get", "events", "-g", "crm", "-o", "json"))["items"]
+        events = json.loads(servers.hasys("config", "get", "events", "-g", "crm", "-o", "json"))["items"]
         return sorted(event["message"] for event in events if event["type"] != "Normal")
 
     def bind_to(address: str) -> None:
@@ -188,14 +188,14 @@ def test_editor_sees_the_preparation_and_installs_an_own_module_with_approvals(
     browser: Browser, servers: Cluster, tmp_path: Path
 ) -> None:
     def approve(code: str) -> None:
-        servers.hasys("approve", code, "--yes", timeout=240)
+        servers.hasys("manager", "approve", code, "--yes", timeout=240)
 
     for node in servers.nodes:
         booted.disk_at(servers.machine(node), "/srv/notes")
         shell(servers, node, f"printf %s {shlex.quote(NOTES_UNIT)} >/etc/systemd/system/notes.service")
     shell(servers, "n1", "useradd -r notes; echo kept >/srv/notes/a; chown -R notes /srv/notes; systemctl start notes")
     servers.hasys("module", "new", str(tmp_path / "notes"))
-    servers.hasys("module", "pack", str(tmp_path / "notes"), "--out", str(tmp_path / "notes.hasys"))
+    servers.hasys("module", "pack", str(tmp_path / "notes"), "--save-to", str(tmp_path / "notes.hasys"))
     with open_manager(browser, servers, "en") as page:
         servers.hasys("manager", "ceiling", "manager", "editor", "--yes")
         visit(page, "/new")

@@ -174,7 +174,7 @@ def test_partition_is_resolved_and_a_lost_node_is_confirmed_as_off(
         assert cluster.wait_redundant("web") == first
 
         lab.heal()
-        cluster.hasys("pause", "web")
+        cluster.hasys("maintenance", "on", "--failover-only", "web")
         lab.power_off(first)
         user.run_action(user.open_action("action.confirm"), "action.confirm", first, node=second)
         user.run_action(user.open_action("action.force"), "action.force", "web", node=second)

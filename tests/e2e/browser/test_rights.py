@@ -17,11 +17,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 @pytest.fixture(autouse=True)
 def restore_rights(cluster: Cluster) -> Iterator[None]:
     """Afterward, restore the labels of the groups and delete the roles that the forms granted."""
-    groups = re.sub(r"(?m)^ *resourceVersion:.*\n", "", cluster.hasys("get", "groups", "-o", "yaml"))
+    groups = re.sub(r"(?m)^ *resourceVersion:.*\n", "", cluster.hasys("config", "get", "groups", "-o", "yaml"))
     yield
     cluster.apply(groups)
-    if granted := re.findall(r"(?m)^lee-\w+", cluster.hasys("get", "access")):
-        cluster.hasys("delete", "access", *granted)
+    if granted := re.findall(r"(?m)^lee-\w+", cluster.hasys("config", "get", "access")):
+        cluster.hasys("config", "delete", "access", *granted)
 
 
 def open_dialog(page: Page, region: str, button: str) -> Locator:
@@ -41,7 +41,7 @@ def submit(dialog: Locator, button: str) -> None:
 
 
 def approve(cluster: Cluster, page: Page) -> None:
-    command = page.get_by_text(re.compile(r"^hasys approve \w+$")).inner_text()
+    command = page.get_by_text(re.compile(r"^hasys manager approve \w+$")).inner_text()
     cluster.hasys(*command.split()[1:], "--yes", timeout=90)
 
 

@@ -100,7 +100,7 @@ class Site:
     def wait_ready_for_patching(self) -> None:
         def is_ready() -> bool:
             try:
-                return bool(self.hasys("rolling", "--dry-run", "--reboot"))
+                return bool(self.hasys("cluster", "patch", "--dry-run", "--reboot"))
             except LabError:
                 return False
 
@@ -264,7 +264,7 @@ def test_first_server_is_replaced_and_another_is_added_and_removed(site: Site, t
     flows.add_server(tab, "en", "n4", _addresses(n4), _run_on(n4), ADMINISTRATOR, groups=["shop"])
     site.assert_has_all_writes(n4)
     _remove(tab, "n4")
-    assert "n4" not in site.hasys("member", "list")
+    assert "n4" not in site.hasys("node", "list")
     site.assert_has_all_writes(n3)
 
 
@@ -278,7 +278,7 @@ def test_new_machines_get_the_software_in_a_cluster_with_a_witness(site: Site, t
     site.lab.power_off("n1")
     successor = site.boot("n3")
     site.wait_serving()
-    replace = ("member", "replace", "n1", "n1", "--address", ",".join(_addresses(successor)), "--timeout", "1s")
+    replace = ("node", "replace", "n1", "n1", "--address", ",".join(_addresses(successor)), "--timeout", "1s")
     script = 'env -u HASYS_CONTEXT "$@"; test $? = 4'
     ((_, join),) = JOIN_COMMAND_PATTERN.findall(
         site.lab.machines["n2"].run("sh", "-c", script, "sh", *hasys_command(), *replace, timeout=90)
@@ -380,7 +380,7 @@ def test_downloaded_backup_is_restored_and_nodes_are_diagnosed(site: Site, tab: 
     click(tab, "en", "backup.restoreButton")
     _finish_task(tab)
     ui.confirm(tab, "Close")
-    assert "later" not in site.hasys("get", "groups")
+    assert "later" not in site.hasys("config", "get", "groups")
     site.wait_ready_for_patching()
     site.assert_has_all_writes(site.lab.machines["n2"])
     _renew_and_diagnose(tab, "n1")

@@ -70,8 +70,8 @@ def test_wizard_does_not_replace_a_group_that_was_created_after_the_review(page:
     cluster.apply(group_manifest("erp") + sleeper_manifest("erp", "1000"))
     save.click()
     expect(page.get_by_role("alert")).to_contain_text(english("validation.name_exists"))
-    assert "1000" in cluster.hasys("get", "application", "erp-app", "-o", "yaml")
-    cluster.hasys("delete", "group", "erp")
+    assert "1000" in cluster.hasys("config", "get", "application", "erp-app", "-o", "yaml")
+    cluster.hasys("config", "delete", "group", "erp")
 
 
 def test_wizard_does_not_save_a_directory_that_a_node_lacks(page: Page) -> None:
@@ -100,8 +100,8 @@ def test_edit_outlasts_a_visit_to_the_flow_and_never_undoes_a_later_change(page:
     page.get_by_role("button", name="Review and save").click()
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_role("alert")).to_contain_text("Another user changed these settings")
-    assert "2000" in cluster.hasys("get", "application", "crm-app", "-o", "yaml")
-    cluster.hasys("delete", "group", "crm")
+    assert "2000" in cluster.hasys("config", "get", "application", "crm-app", "-o", "yaml")
+    cluster.hasys("config", "delete", "group", "crm")
 
 
 @proves("F11")
@@ -132,22 +132,22 @@ def test_directory_that_a_node_cannot_replicate_is_not_added(page: Page, cluster
     page.get_by_role("button", name="Review and save").click()
     page.get_by_role("button", name="Save", exact=True).click()
     assert english("directory_replica.not_a_directory", path=str(file)) in finish_task(page, "en", state="Failed")
-    assert str(file) not in cluster.hasys("get", "directories", "-o", "yaml")
+    assert str(file) not in cluster.hasys("config", "get", "directories", "-o", "yaml")
 
 
 @proves("F12")
 def test_editor_saves_cluster_settings_with_one_approval(page: Page, cluster: Cluster, set_ceiling: SetCeiling) -> None:
     set_ceiling("editor")
-    original = cluster.hasys("get", "cluster", "demo", "-o", "yaml")
+    original = cluster.hasys("config", "get", "cluster", "demo", "-o", "yaml")
     visit(page, "/clusters/demo/settings")
     page.get_by_text("Advanced:").click()
     field = page.get_by_label("Leader fallback")
     before = field.input_value()
     field.fill("425ms")
     request_approval(page)
-    finish_task(page, "en", lambda code: cluster.hasys("approve", code, "--yes"))
+    finish_task(page, "en", lambda code: cluster.hasys("manager", "approve", code, "--yes"))
     expect(page.get_by_text("0 unsaved changes")).to_be_visible()
-    assert "leaderFallback: 425ms" in cluster.hasys("get", "cluster", "demo", "-o", "yaml")
+    assert "leaderFallback: 425ms" in cluster.hasys("config", "get", "cluster", "demo", "-o", "yaml")
     page.get_by_role("button", name="Revert in form").first.click()
     expect(field).to_have_value(before)
     cluster.apply(re.sub(r".*resourceVersion.*\n", "", original))
@@ -164,7 +164,7 @@ def test_approved_command_change_is_refused_after_a_typo_or_a_concurrent_change(
 ) -> None:
     def approve(code: str) -> None:
         with suppress(CommandFailed):  # The dialog shows the outcome.
-            cluster.hasys("approve", code, "--yes")
+            cluster.hasys("manager", "approve", code, "--yes")
 
     def change_command(command: str) -> None:
         page.locator("[data-id=job-app]").click()
@@ -189,8 +189,8 @@ def test_approved_command_change_is_refused_after_a_typo_or_a_concurrent_change(
     expect(page.get_by_text("0 unsaved changes")).to_be_visible()
     change_command("sleep 4000")
     finish_task(page, "en", approve)
-    assert "4000" in cluster.hasys("get", "application", "job-app", "-o", "yaml")
-    cluster.hasys("delete", "group", "job")
+    assert "4000" in cluster.hasys("config", "get", "application", "job-app", "-o", "yaml")
+    cluster.hasys("config", "delete", "group", "job")
 
 
 def test_error_opens_the_tab_that_has_the_field(page: Page) -> None:

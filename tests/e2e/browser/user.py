@@ -47,7 +47,7 @@ class User:
     def approver(self, node: str) -> Approve | None:
         def approve(code: str) -> None:
             machine = self.cluster.machine(node)
-            machine.spawn(*self.cluster.command("approve", code, "--yes"))
+            machine.spawn(*self.cluster.command("manager", "approve", code, "--yes"))
 
         return None if self.ceiling == "admin" else approve
 

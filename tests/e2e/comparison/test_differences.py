@@ -18,7 +18,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
 
 
 def differences(cluster: Cluster, *options: str) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = json.loads(cluster.hasys("diff", "shop", "--json", *options))["differences"]
+    found: list[dict[str, Any]] = json.loads(cluster.hasys("doctor", "diff", "shop", "-o", "json", *options))[
+        "differences"
+    ]
     return found
 
 
@@ -42,7 +44,7 @@ def test_difference_is_reported_but_does_not_prevent_failover() -> None:
         assert [(item["key"], item["node"], item["severity"], item["message"]) for item in differences(cluster)] == [
             (KEY, "n2", "Breaking", "bind-address 127.0.0.1 on n2, 0.0.0.0 on n1; password differs")
         ]
-        assert "-secret" not in cluster.hasys("get", "group", "shop", "-o", "yaml")
+        assert "-secret" not in cluster.hasys("config", "get", "group", "shop", "-o", "yaml")
         assert "StandbyDiffers" in cluster.hasys("events", "shop")
 
         assert differences(cluster, "--accept", KEY)[0]["accepted"]

@@ -41,7 +41,7 @@ def start_publisher(cluster: Cluster) -> Path:
         add_settings(cluster.machine(name), "wal_level = logical")
     cluster.wait_ready()
     first, manifest = cluster.machine("n1"), cluster.lab.record.data / "db.yaml"
-    args = ("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest), "--apply")
+    args = ("new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(manifest), "--apply")
     first.run("env", f"HOME={first.disk}", *cluster.command(*args), timeout=120)
     cluster.apply(manifest.read_text())  # A no-op that makes the lab monitor these resources.
     cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)

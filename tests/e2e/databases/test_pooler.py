@@ -104,9 +104,9 @@ def test_pgbench_sees_no_error_in_restart_for_new_setting_and_in_drain(pooled: P
     pooled.cluster.hasys("postgresql", "restart", "db", "--yes", timeout=3 * TIMEOUT_SECONDS)
     assert pooled.sql("show shared_buffers") == "40MB"
     primary, _ = _separate_groups(pooled)
-    pooled.cluster.hasys("drain", primary, timeout=TIMEOUT_SECONDS)
+    pooled.cluster.hasys("maintenance", "on", "--evacuate", primary, timeout=TIMEOUT_SECONDS)
     pooled.cluster.wait_running("db", pooler_node, timeout=TIMEOUT_SECONDS)
-    pooled.cluster.hasys("undrain", primary)
+    pooled.cluster.hasys("maintenance", "off", "--evacuate", primary)
 
     pooled.wait_for_transactions()
     assert len(pgbench.finish()) == pooled.count_transactions() - before

@@ -45,7 +45,7 @@ def replicated_database(*, own_disk: bool = False) -> Iterator[DatabaseHarness]:
             f"{VIP}/24",
             "--read-address",
             f"{READ_VIP}/24",
-            "--out",
+            "--save-to",
             str(manifest),
             "--apply",
         )
@@ -128,7 +128,7 @@ def test_j4_stale_replica_needs_accept_loss_and_the_newer_one_is_quarantined() -
         cluster.wait_ready()
         cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
         listed = cluster.on_node(
-            active, "quarantine", "list", "-o", "json", "--config", str(cluster.folder / active / "node.yaml")
+            active, "data", "quarantine", "list", "-o", "json", "--config", str(cluster.folder / active / "node.yaml")
         )
         assert has_message(listed.stdout, "postgresql.quarantine_visible_commits", node=standby), listed
 
@@ -147,7 +147,7 @@ def test_j4_deleting_the_group_returns_the_database_to_debian_with_all_rows() ->
             return machine.run("cat", f"/etc/postgresql/{VERSION}/main/start.conf").split()[-1]
 
         assert start_mode() == "disabled"
-        cluster.hasys("delete", "group", "db")
+        cluster.hasys("config", "delete", "group", "db")
         until(lambda: start_mode() == "auto", RECOVERY_SECONDS, "starts to be enabled again")
         machine.run("pg_ctlcluster", VERSION, "main", "start")
         psql = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "psql", "-XAtqc")

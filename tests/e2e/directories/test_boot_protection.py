@@ -59,7 +59,7 @@ def test_timer_at_boot_changes_no_replica_and_a_deleted_directory_is_released(la
     lab.power_off("n2")
     cluster.wait(lambda status: any(node["state"] == "Lost" for node in status["nodes"]), 60, "n2 to be lost")
     cluster.wait_running("web", "n1", 90)
-    cluster.hasys("delete", "group", "web", timeout=120)
+    cluster.hasys("config", "delete", "group", "web", timeout=120)
     lab.power_on("n2")
     assert "Read-only" in rotation_error(n2)
     until(lambda: os.access(n2.root / "srv", os.W_OK), 90, "the directory to be writable again")

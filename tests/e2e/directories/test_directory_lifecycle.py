@@ -51,9 +51,11 @@ def cold_start(stage: DirectoryWorkload, node: str) -> None:
 
 
 def quarantined_ledgers(stage: DirectoryWorkload, node: str) -> set[str]:
-    """Return the contents of the ``ledger`` files in the entries that ``hasys quarantine list`` shows on a node."""
+    """Read the ``ledger`` files in the entries that ``hasys data quarantine list`` shows on a node."""
     config = str(stage.cluster.folder / node / "node.yaml")
-    entries = json.loads(stage.cluster.on_node(node, "quarantine", "list", "--config", config, "-o", "json").stdout)
+    entries = json.loads(
+        stage.cluster.on_node(node, "data", "quarantine", "list", "--config", config, "-o", "json").stdout
+    )
     ledgers = (stage.replica_path(node) / entry["location"].removeprefix("/srv/") / "ledger" for entry in entries)
     return {file.read_text() for file in ledgers if file.exists()}
 
@@ -74,7 +76,7 @@ def test_group_deletion_stops_programs_before_their_directory(env: DirectoryWork
     env.cluster.apply(manifest(exclude=["local"]) + saver)
     active = env.wait_in_sync()
     until((env.replica_path(active) / "state").exists, 20, "the program to run")
-    env.cluster.hasys("delete", "group", "shop", timeout=100)
+    env.cluster.hasys("config", "delete", "group", "shop", timeout=100)
     assert [(env.replica_path(node) / "state").read_text() for node in env.cluster.nodes] == ["saved", "saved"]
     env.cluster.apply(manifest(exclude=["local"]))
     env.wait_in_sync()

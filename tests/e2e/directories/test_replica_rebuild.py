@@ -1,4 +1,4 @@
-"""Test ``hasys replica rebuild`` on a replicated directory, with a program that writes to it continuously."""
+"""Test ``hasys data rebuild`` on a replicated directory, with a program that writes to it continuously."""
 
 import json
 import os
@@ -32,8 +32,8 @@ def test_silently_damaged_file_is_replaced_and_quarantined(env: DirectoryWorkloa
     os.utime(damaged, ns=(status.st_atime_ns, status.st_mtime_ns))
 
     with pytest.raises(LabError, match="is the primary"):
-        env.cluster.hasys("replica", "rebuild", "shop", active, "--yes")
-    env.cluster.hasys("replica", "rebuild", "shop", standby, "--yes", timeout=90)
+        env.cluster.hasys("data", "rebuild", "shop", active, "--yes")
+    env.cluster.hasys("data", "rebuild", "shop", standby, "--yes", timeout=90)
 
     assert damaged.read_text() == "intact\n"
     assert [file.read_text() for file in env.replica_path(standby).glob(".hasys/kept-*/invoice")] == ["rotten\n"]
@@ -52,7 +52,7 @@ def test_replica_without_metadata_is_broken_until_it_is_rebuilt(env: DirectoryWo
     advice = f"hasys data rebuild shop {standby}"
     until(lambda: advice in json.dumps(env.cluster.status()), 40, "the status to name the command")
 
-    env.cluster.hasys("replica", "rebuild", "shop", standby, "--yes", timeout=90)
+    env.cluster.hasys("data", "rebuild", "shop", standby, "--yes", timeout=90)
 
     assert [file.read_text() for file in env.replica_path(standby).glob(".hasys/kept-*/stray")] == ["only here"]
     env.wait_in_sync()

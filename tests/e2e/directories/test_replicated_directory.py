@@ -106,7 +106,7 @@ def test_follower_with_a_directory_loses_nothing_when_its_anchor_moves(env: Dire
         assert_replicas_consistent(env, since=before)
     finally:
         env.cluster.apply(group_manifest("shop"))
-        env.cluster.hasys("delete", "group", "anchor", timeout=100)
+        env.cluster.hasys("config", "delete", "group", "anchor", timeout=100)
 
 
 @proves("D3", "D7")

@@ -18,7 +18,7 @@ def test_verification_pauses_outside_its_hours_and_resumes_after_a_switchover() 
         cluster = stage.cluster
 
         def progress() -> dict[str, Any]:
-            (directory,) = json.loads(cluster.hasys("directory", "status", "-o", "json"))
+            (directory,) = json.loads(cluster.hasys("data", "status", "-o", "json"))
             return next((replica["verification"] for replica in directory["copies"] if "verification" in replica), {})
 
         stage.machine(stage.wait_in_sync()).run("dd", "if=/dev/urandom", "of=/srv/large", "bs=1M", "count=60")
@@ -29,10 +29,10 @@ def test_verification_pauses_outside_its_hours_and_resumes_after_a_switchover() 
         cluster.apply(manifest(exclude=["local"], compareHours=hours, compareLimit="5MB/s"))
         until(lambda: progress()["paused"], 20, "the pause")
         done = progress()["bytesDone"]
-        assert has_message(cluster.hasys("directory", "status"), "replica_status.verification_paused")
+        assert has_message(cluster.hasys("data", "status"), "replica_status.verification_paused")
         assert has_message(cluster.hasys("status"), "replica_status.verification_paused")
         cluster.hasys("switchover", "shop", timeout=60)
         stage.wait_in_sync()
         until(lambda: progress().get("bytesDone", 0) >= done, 20, "the position on the new Active")
-        cluster.hasys("directory", "compare", "shop/data", timeout=90)
+        cluster.hasys("data", "verify", "shop/data", timeout=90)
         until(lambda: not progress(), 20, "the end of the verification")

@@ -27,14 +27,14 @@ def test_planned_moves_lose_nothing_and_a_power_loss_only_unsynced_writes() -> N
         cluster = stage.cluster
         cluster.apply(manifest(exclude=["local"], writeMode="WriteBack"))
         until(lambda: NOTICE in cluster.hasys("status"), 20, "the notice about the pending change")
-        assert "WriteBack" in cluster.hasys("get", "directories")
+        assert "WriteBack" in cluster.hasys("config", "get", "directories")
         for _ in range(3):
             cluster.hasys("switchover", "shop", timeout=60)
             active = stage.wait_in_sync()
             wait_for_progress(stage)
             assert stage.acknowledged() <= journal(stage, active)
         assert NOTICE not in cluster.hasys("status")
-        cluster.hasys("directory", "compare", "shop/data", timeout=60)
+        cluster.hasys("data", "verify", "shop/data", timeout=60)
 
         cluster.lab.power_off(active)
         survivor = next(name for name in cluster.nodes if name != active)
@@ -46,6 +46,6 @@ def test_planned_moves_lose_nothing_and_a_power_loss_only_unsynced_writes() -> N
 
         cluster.restore()
         stage.wait_in_sync(90)
-        cluster.hasys("directory", "compare", "shop/data", timeout=60)
-        cluster.hasys("delete", "group", "shop", timeout=100)
+        cluster.hasys("data", "verify", "shop/data", timeout=60)
+        cluster.hasys("config", "delete", "group", "shop", timeout=100)
         assert [stage.missing(node) for node in cluster.nodes] == [lost, lost]

@@ -50,7 +50,7 @@ def test_a_drill_starts_the_backup_and_fails_if_it_is_damaged() -> None:
         monitor = {"apiVersion": "hasys/v1", "kind": "Monitor", "metadata": {"name": "rows", "group": "db"}}
         cluster.apply(json.dumps({**monitor, "spec": spec}))
 
-        report = json.loads(cluster.hasys("drill", "db", "--from-backup", "-o", "json", timeout=180))
+        report = json.loads(cluster.hasys("doctor", "drill", "db", "--from-backup", "-o", "json", timeout=180))
         outcomes = {step["kind"]: step["outcome"] for step in report["steps"]}
         assert outcomes["Backup"] == outcomes["PostgreSQL"] == outcomes["Monitor"] == "Ok"
         assert "hasys-drill" not in standby.run("ls", f"/var/lib/postgresql/{database.version()}")
@@ -58,7 +58,7 @@ def test_a_drill_starts_the_backup_and_fails_if_it_is_damaged() -> None:
         for file in (cluster.lab.record.data / "repository").glob("backup/*/*/pg_data/global/pg_control*"):
             file.write_bytes(b"damaged")
         with pytest.raises(CommandFailed):
-            cluster.hasys("drill", "db", "--from-backup", timeout=180)
+            cluster.hasys("doctor", "drill", "db", "--from-backup", timeout=180)
         assert has_message(cluster.hasys("status"), "postgresql_backup.pgbackrest_failed")
         assert db.sql("select count(*) from t") == ["2"]
 
@@ -93,7 +93,9 @@ def test_a_kept_drill_answers_queries_and_changes_neither_production_nor_its_rep
         repository = describe_repository(db, timeline)
 
         for source, rows in ((["--from-backup"], "12"), (["--time", before], "1"), ([], "1233")):
-            report = json.loads(cluster.hasys("drill", "db", *source, "--for", "1h", "-o", "json", timeout=240))
+            report = json.loads(
+                cluster.hasys("doctor", "drill", "db", *source, "--for", "1h", "-o", "json", timeout=240)
+            )
             assert cluster.group("db")["sandbox"] == report
             assert any(step["kind"] == "Backup" for step in report["steps"]) == bool(source)
             db.sql("insert into t values (3)")  # Production keeps serving, and the copy does not follow.
@@ -105,7 +107,7 @@ def test_a_kept_drill_answers_queries_and_changes_neither_production_nor_its_rep
             query_sandbox(db, "drop table t; select pg_switch_wal(); checkpoint")
             run_client(cluster, "n2", "db", "mkdir", "-p", f"{db.repository}/from-the-sandbox").check_returncode()
 
-            cluster.hasys("drill", "db", "--cancel", timeout=120)
+            cluster.hasys("doctor", "drill", "db", "--cancel", timeout=120)
             assert "sandbox" not in cluster.group("db")
             assert has_message(run_client(cluster, "n2", "db", "true").stderr, "drill_sandbox.none")
             assert not cluster.machine("n2").run("find", "/var/lib/postgresql", "-name", "*drill")

@@ -94,7 +94,7 @@ def test_a_dry_run_changes_nothing_and_an_outdated_node_needs_accept_loss() -> N
         insert(db, 4)
         lab.power_off("n1")
         lab.power_on("n2")
-        until(lambda: cluster.on_node("n2", "get", "groups").returncode == 0, 90, "a majority")
+        until(lambda: cluster.on_node("n2", "config", "get", "groups").returncode == 0, 90, "a majority")
         wait_until_lost(db, "n1")
         with pytest.raises(CommandFailed, match=pattern("postgresql_restore.needs_accept_loss")):
             restore(db, "--latest")
@@ -119,7 +119,7 @@ def test_two_nodes_without_a_witness_restore_on_either_node() -> None:
         assert rows(db) == [1]
         db.wait_for_standbys(1)
         insert(db, 3)
-        assert restore(db, "--latest", "--on", "n2")["complete"]
+        assert restore(db, "--latest", "--node", "n2")["complete"]
         assert rows(db) == [1, 3]
         db.wait_for_standbys(1)
 
@@ -148,7 +148,7 @@ def test_three_replicas_in_quorum_mode_restore_across_a_failover() -> None:
         second = insert(db, 2)
         insert(db, 3)
         with pytest.raises(CommandFailed, match=pattern("postgresql_restore.node_not_in_sync")):
-            restore(db, "--latest", "--on", "n1")
+            restore(db, "--latest", "--node", "n1")
         active = restore(db, "--time", second)["node"]
         assert rows(db) == [1, 2]
         db.wait_for_standbys(2)

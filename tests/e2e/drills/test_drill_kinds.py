@@ -88,7 +88,7 @@ class ShopCluster:
     def drill(self, *args: str) -> dict[str, Any]:
         """Run a drill, assert that it succeeded, and return its report."""
         try:
-            report = json.loads(self.cluster.hasys("drill", *args, "-o", "json", timeout=240))
+            report = json.loads(self.cluster.hasys("doctor", "drill", *args, "-o", "json", timeout=240))
         except CommandFailed as e:
             pytest.fail(f"{e}\n" + "\n".join(self.cluster.machine(n).tail(40) for n in self.cluster.nodes))
         assert report["proven"], report
@@ -124,7 +124,7 @@ def shop() -> Iterator[ShopCluster]:
             machine.run("systemctl", "daemon-reload")
         cluster.wait_ready()
         first = cluster.machine("n1")
-        args = "new", "postgresql", "--address", f"{VIP}/24", "--out", str(lab.record.data / "db.yaml"), "--apply"
+        args = "new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(lab.record.data / "db.yaml"), "--apply"
         first.run("env", f"HOME={first.disk}", *cluster.command(*args), timeout=120)
         cluster.apply(SHOP_MANIFEST)
         shop_cluster = ShopCluster(cluster)
@@ -159,7 +159,9 @@ def test_killed_drill_with_private_systemd_leaves_nothing_behind(shop: ShopClust
     monitor = {"kind": "Monitor", "metadata": {"name": "slow", "group": "shop"}, "spec": {"script": slow_check}}
     monitor["spec"]["timeout"] = "5m"
     shop.cluster.apply(json.dumps({"apiVersion": "hasys/v1", **monitor}))
-    with subprocess.Popen(shop.cluster.lab.client.command(*shop.cluster.command("drill", "shop"))) as drill_process:
+    with subprocess.Popen(
+        shop.cluster.lab.client.command(*shop.cluster.command("doctor", "drill", "shop"))
+    ) as drill_process:
         try:
             until(lambda: machine.processes("47313"), 120, "the drill to reach its monitor")
             assert machine.processes("--unit=hasys-drill.target")
@@ -170,7 +172,7 @@ def test_killed_drill_with_private_systemd_leaves_nothing_behind(shop: ShopClust
             assert drill_process.wait(60)
         finally:
             drill_process.kill()
-            shop.cluster.hasys("delete", "monitor", "slow", "-g", "shop")
+            shop.cluster.hasys("config", "delete", "monitor", "slow", "-g", "shop")
 
 
 @pytest.mark.deep

@@ -119,7 +119,7 @@ class ShopCluster:
     def drill(self) -> dict[str, Any]:
         """Run a drill and return its report."""
         try:
-            return json.loads(self.cluster.hasys("drill", "shop", "-o", "json", timeout=180))
+            return json.loads(self.cluster.hasys("doctor", "drill", "shop", "-o", "json", timeout=180))
         except LabError as e:
             pytest.fail(str(e))
 
@@ -196,15 +196,15 @@ def test_drill_fails_when_rows_are_missing(shop: ShopCluster) -> None:
     shop.settle()
     shop.add_monitor("rows", f'test "$({PSQL} "select count(*) from orders")" -lt 0')
     with pytest.raises(LabError, match="shop/rows"):
-        shop.cluster.hasys("drill", "shop", timeout=180)
-    shop.cluster.hasys("delete", "monitor", "rows", "-g", "shop")
+        shop.cluster.hasys("doctor", "drill", "shop", timeout=180)
+    shop.cluster.hasys("config", "delete", "monitor", "rows", "-g", "shop")
 
 
 @contextmanager
 def blocked_drill(shop: ShopCluster, standby: str) -> Iterator[subprocess.Popen[bytes]]:
     """Start a drill that waits for its monitor until the context exits."""
     shop.add_monitor("slow", 'test -z "$HASYS_DRILL" || sleep 300', "5m")
-    argv = shop.cluster.lab.client.command(*shop.cluster.command("drill", "shop"))
+    argv = shop.cluster.lab.client.command(*shop.cluster.command("doctor", "drill", "shop"))
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as drill_process:
         try:
             machine = shop.cluster.machine(standby)
@@ -217,7 +217,7 @@ def blocked_drill(shop: ShopCluster, standby: str) -> Iterator[subprocess.Popen[
             yield drill_process
         finally:
             drill_process.kill()
-            shop.cluster.hasys("delete", "monitor", "slow", "-g", "shop")
+            shop.cluster.hasys("config", "delete", "monitor", "slow", "-g", "shop")
 
 
 def drill_process_names(cgroup_root: Path) -> list[str]:

@@ -50,7 +50,7 @@ class Site:
         return subprocess.check_output(command, input=statements, text=True, timeout=120).split()
 
     def drill(self, *options: str) -> dict[str, Any]:
-        return json.loads(self.cluster.hasys("drill", "db", *options, "-o", "json", timeout=240))
+        return json.loads(self.cluster.hasys("doctor", "drill", "db", *options, "-o", "json", timeout=240))
 
     def run(self, *argv: str, feed: str = "") -> subprocess.CompletedProcess[str]:
         return run_client(self.cluster, self.standby, "db", *argv, feed=feed)
@@ -107,7 +107,7 @@ def test_dropped_table_is_fetched_from_a_sandbox(site: Site) -> None:
 
 @pytest.mark.deep
 def test_live_sandbox_is_isolated_and_gives_way_to_a_switchover(site: Site) -> None:
-    assert has_message(site.cluster.hasys("drill", "db", "--for", "1h", timeout=240), "cli_drill.kept")
+    assert has_message(site.cluster.hasys("doctor", "drill", "db", "--for", "1h", timeout=240), "cli_drill.kept")
     assert site.run(*WAITING, feed="insert d.t values (5); select sum(n) from d.t").stdout == "6\n"
     assert site.run("sh", "-c", f"mkdir -p {site.backups.path}/new; exit 7").returncode == 7
     assert not (site.backups.path / "new").exists()

@@ -112,7 +112,7 @@ def test_full_etcd_is_reported_while_group_keeps_serving(scenario: Scenario) -> 
         check_result.stdout
     )
     with pytest.raises(CommandFailed, match=f"{pattern('etcd_client.full')}|{pattern('etcd_engine.full')}"):
-        cluster.hasys("pause", GROUP)
+        cluster.hasys("maintenance", "on", "--failover-only", GROUP)
     pause(2 * LEASE_EXPIRY_SECONDS)
     revision = json.loads(etcdctl(scenario, "del", "/neighbour", "--write-out=json"))["header"]["revision"]
     etcdctl(scenario, "compact", "--physical", str(revision))

@@ -30,7 +30,7 @@ def hold_stores(cluster: Cluster) -> list[Path]:
         file = cluster.folder / f"{name}.state"
         file.unlink(missing_ok=True)
         argv = cluster.command(
-            "store", "hold", "--config", str(cluster.folder / name / "node.yaml"), "--out", str(file)
+            "store", "hold", "--config", str(cluster.folder / name / "node.yaml"), "--save-to", str(file)
         )
         cluster.machine(name).spawn(*argv)
         until(file.exists, READY, f"the last state of {name}\n{cluster.machine(name).tail(20)}")
@@ -47,7 +47,7 @@ def resume_stores(cluster: Cluster) -> None:
 
 def restore(cluster: Cluster, files: list[Path]) -> None:
     config = cluster.folder / "n1" / "node.yaml"
-    argv = cluster.command("restore", *map(str, files), "--config", str(config))
+    argv = cluster.command("cluster", "restore", *map(str, files), "--config", str(config))
     cluster.machine("n1").run(*argv)
 
 

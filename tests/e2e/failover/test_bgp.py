@@ -42,7 +42,7 @@ def server(bgp: BgpCluster) -> Iterator[None]:
     bgp.cluster.apply(application_manifest([sys.executable, "-c", SERVER], "server", GROUP, after))
     yield
     bgp.settle()
-    bgp.cluster.hasys("delete", "application", "server", "-g", GROUP)
+    bgp.cluster.hasys("config", "delete", "application", "server", "-g", GROUP)
 
 
 def connect(bgp: BgpCluster, address: str) -> socket.socket:
@@ -64,7 +64,7 @@ def move_to(bgp: BgpCluster, node: str) -> None:
 def recreate_group_on(bgp: BgpCluster, node: str) -> None:
     """Clear the failure history, which keeps a group from returning to a node after a network fault."""
     bgp.settle()
-    bgp.cluster.hasys("delete", "group", GROUP)
+    bgp.cluster.hasys("config", "delete", "group", GROUP)
     bgp.wait_for_announcers()
     bgp.cluster.apply(MANIFEST)
     move_to(bgp, node)
@@ -170,7 +170,7 @@ def test_deleted_routes_and_addresses_are_restored(bgp: BgpCluster, active: str,
 @on_each_daemon
 def test_deleting_the_group_leaves_nothing(bgp: BgpCluster, active: str, standby: str) -> None:
     move_to(bgp, active)
-    bgp.cluster.hasys("delete", "group", GROUP)
+    bgp.cluster.hasys("config", "delete", "group", GROUP)
     try:
         bgp.wait_for_announcers()
         routes = bgp.cluster.machine(active).run("ip", "route", "show", "table", "all")

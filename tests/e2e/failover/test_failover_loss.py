@@ -238,14 +238,14 @@ def test_switchover_is_rolled_back_when_target_never_receives_assignment(scenari
 
 @pytest.mark.deep
 def test_resources_are_unknown_on_lost_node_without_replacement(scenario: Scenario) -> None:
-    scenario.env.cluster.hasys("drain", scenario.standby)
+    scenario.env.cluster.hasys("maintenance", "on", "--evacuate", scenario.standby)
     try:
         scenario.env.machine(scenario.active).drop()
         blocked = scenario.env.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Blocked", 10, "a blocked group")
         assert {r["state"] for r in group_of(blocked, GROUP)["resources"]} == {"Unknown"}
     finally:
         scenario.env.lab.heal()
-        scenario.env.cluster.hasys("undrain", scenario.standby)
+        scenario.env.cluster.hasys("maintenance", "off", "--evacuate", scenario.standby)
 
 
 @proves("row-17")

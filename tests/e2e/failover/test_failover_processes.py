@@ -292,13 +292,13 @@ def test_graceful_shutdown_hands_group_over_first(scenario: Scenario) -> None:
 
 @pytest.mark.deep
 def test_drained_node_runs_nothing_until_undrained(scenario: Scenario) -> None:
-    scenario.env.cluster.hasys("drain", scenario.active)
+    scenario.env.cluster.hasys("maintenance", "on", "--evacuate", scenario.active)
     try:
         scenario.env.wait_holder(scenario.standby)
         group = group_of(scenario.env.cluster.status(), GROUP)
         assert not group["redundant"]
     finally:
-        scenario.env.cluster.hasys("undrain", scenario.active)
+        scenario.env.cluster.hasys("maintenance", "off", "--evacuate", scenario.active)
 
 
 @pytest.mark.deep

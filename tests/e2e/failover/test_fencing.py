@@ -46,7 +46,7 @@ def test_programs_start_elsewhere_only_after_frozen_node_is_powered_off(scenario
                 "NodeFenced", scenario.active, f"{scenario.standby}: {switch.agent}: off ", "status "
             )
         finally:
-            stage.cluster.hasys("delete", "fencing", scenario.active)
+            stage.cluster.hasys("config", "delete", "fencing", scenario.active)
     assert switch.asked == [("off", scenario.active), ("status", scenario.active)]
     assert overlaps == [False], "until then the programs ran on the lost node alone"
     scenario.wait_for_event("FenceStarted", scenario.active)
@@ -89,6 +89,6 @@ def test_second_level_switches_off_both_power_supplies(scenario: Scenario, tmp_p
             scenario.wait_for_event("NodeFenced", ": level 2 ", "level 1, device 1 (/bin/false)", timeout=40)
             until(lambda: other.processes(SERVER_PROCESS), 20, "the programs elsewhere")
         finally:
-            stage.cluster.hasys("delete", "fencing", scenario.active)
+            stage.cluster.hasys("config", "delete", "fencing", scenario.active)
     assert (overlaps, outlets) == ([False], {"a": True, "b": True})
     scenario.wait_for_event("FenceStarted", "/bin/false, then ")

@@ -145,8 +145,8 @@ def test_groups_move_in_the_mode_and_a_new_witness_ends_it(lab: Lab) -> None:
         assert env.cluster.status()["cluster"]["absentVoter"] == "w"
         env.start_third("w2", "Witness")
         folder = str(env.cluster.folder)
-        options = ("--address", "10.77.0.9,10.78.0.9", "--ca", f"{folder}/ca", "--out", folder)
-        env.cluster.hasys("member", "replace", "w", "w2", *options, timeout=WAIT_SECONDS)
+        options = ("--address", "10.77.0.9,10.78.0.9", "--ca", f"{folder}/ca", "--save-to", folder)
+        env.cluster.hasys("node", "replace", "w", "w2", *options, timeout=WAIT_SECONDS)
         wait_for_mode(env, "")
     for group in env.groups:
         env.cluster.wait_redundant(group, WAIT_SECONDS)

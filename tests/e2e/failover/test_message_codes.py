@@ -160,7 +160,7 @@ def test_failures_switchover_and_failover_are_coded(cluster: Cluster) -> None:
     assert any(PROGRAM_OUTPUT in message.arguments.get("output", "") for message in messages)
     assert_korean_status_and_events(cluster)
 
-    cluster.hasys("delete", "-f", "-", feed=monitor_manifest())
+    cluster.hasys("config", "delete", "-f", "-", feed=monitor_manifest())
     assert cluster.wait_redundant("shop") == "n1"
     assert_korean(run_in_korean(cluster, "switchover", "shop", "--to", "n2"))
     assert cluster.wait_redundant("shop") == "n2"

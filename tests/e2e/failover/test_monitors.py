@@ -75,7 +75,7 @@ class MonitorHarness:
 
     def events(self, name: str) -> list[str]:
         """Return the events of a monitor, oldest first."""
-        items = json.loads(self.cluster.hasys("get", "events", "-g", GROUP, "-o", "json"))["items"]
+        items = json.loads(self.cluster.hasys("config", "get", "events", "-g", GROUP, "-o", "json"))["items"]
         return [f"{e['reason']}: {e['message']}" for e in items if e["regarding"].get("name") == name]
 
     def forget(self, name: str) -> None:
@@ -85,7 +85,7 @@ class MonitorHarness:
     def reset(self) -> None:
         """Delete all monitors and move the group back to n1."""
         if self._applied:
-            self.cluster.hasys("delete", "-f", "-", feed="".join(self._applied.values()))
+            self.cluster.hasys("config", "delete", "-f", "-", feed="".join(self._applied.values()))
             self._applied.clear()
         if self.active != "n1":
             self.cluster.hasys("switchover", GROUP, "--to", "n1")
@@ -224,7 +224,7 @@ def test_a8_lost_gateway_causes_failover_only_when_standby_can_reach_it(harness:
         harness.wait_state("gateway", "Ok", node="n2")
         harness.cluster.wait_running(GROUP, active="n2")
     finally:
-        harness.cluster.hasys("delete", "monitor", "gateway", "-g", GROUP)
+        harness.cluster.hasys("config", "delete", "monitor", "gateway", "-g", GROUP)
         harness.machine("n2").run("ip", "addr", "del", "192.0.2.1/32", "dev", "lo")
         harness.forget("gateway")
 
@@ -251,7 +251,7 @@ def test_a9_stop_action_stops_group_with_reason_until_resumed(harness: MonitorHa
     failure = "test: " + english("check.exit_status", status=1)
     assert has_message(group_of(status, GROUP)["reason"], "placement.monitor_failed", monitor="halt", message=failure)
     harness.machine("n1").run("rm", "/run/halt")
-    harness.cluster.hasys("resume", GROUP)
+    harness.cluster.hasys("maintenance", "off", "--failover-only", GROUP)
     harness.cluster.wait_running(GROUP)
 
 
@@ -275,7 +275,7 @@ def test_c7_c8_live_metrics_and_host_facts_are_shown_but_not_stored(harness: Mon
             assert node["figures"]["host"]["processors"] >= 1
             assert node["figures"]["host"]["os"]
             assert node["figures"]["host"]["memory"] > 1 << 20
-    assert "figures" not in harness.cluster.hasys("get", "nodes", "-o", "json")
+    assert "figures" not in harness.cluster.hasys("config", "get", "nodes", "-o", "json")
 
 
 @proves("C9")
@@ -291,7 +291,7 @@ def test_c9_tcp_http_and_group_checks(harness: MonitorHarness) -> None:
     harness.wait_state("closed", "Failed", pattern("check.connection_failed"))
     harness.wait_state("missing", "Failed", pattern("check.http_status", status=404))
     harness.wait_state("other-phase", "Failed", pattern("check.group_phase", name=GROUP, phase="Running"))
-    assert "missing" in harness.cluster.hasys("get", "monitors", "-g", GROUP)
+    assert "missing" in harness.cluster.hasys("config", "get", "monitors", "-g", GROUP)
     assert has_message(
         harness.cluster.hasys("describe", "monitor", "missing", "-g", GROUP), "check.http_status", status=404
     )

@@ -154,7 +154,7 @@ def test_status_uses_local_knowledge_and_changes_are_refused_immediately(scenari
     started_at = time.monotonic()
     assert has_message(scenario.on_survivor("status").stdout, "status_view.no_quorum_leases_expire")
     answered_at = time.monotonic()
-    refused = scenario.on_survivor("pause", GROUP)
+    refused = scenario.on_survivor("maintenance", "on", "--failover-only", GROUP)
     assert time.monotonic() - answered_at < answered_at - started_at + 3.0
     assert refused.returncode == 1, refused.stderr
     assert refused.stderr.startswith("hasys: no majority: ")

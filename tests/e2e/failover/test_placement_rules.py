@@ -57,4 +57,4 @@ def test_anchor_starts_only_after_the_other_group_has_left_its_new_node(scenario
     finally:
         may_stop.touch()
         for name in ("reports", "batch"):
-            cluster.hasys("delete", "group", name)
+            cluster.hasys("config", "delete", "group", name)

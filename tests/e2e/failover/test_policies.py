@@ -117,7 +117,7 @@ class PolicyHarness:
     def reset(self) -> None:
         """Make every node Ready again and delete all groups."""
         self.cluster.restore()
-        self.cluster.hasys("delete", "-f", "-", feed=self._applied)
+        self.cluster.hasys("config", "delete", "-f", "-", feed=self._applied)
         self.cluster.wait(lambda s: not s["groups"], 20, "every group to be gone")
 
 
@@ -179,7 +179,7 @@ def test_a13_manual_and_paused_groups_wait_for_operator_while_another_fails_over
     harness.apply("".join(address_group(n, a, mode="Manual" if n == "manual" else "Auto")
                         for n, a in zip(names, ADDRESSES, strict=True)))  # fmt: skip
     harness.wait_running(dict.fromkeys(names, "n1"))
-    harness.cluster.hasys("pause", "paused")
+    harness.cluster.hasys("maintenance", "on", "--failover-only", "paused")
     before = harness.epochs()
 
     fault_time = harness.power_off("n1")
@@ -196,7 +196,7 @@ def test_a13_manual_and_paused_groups_wait_for_operator_while_another_fails_over
     harness.assert_no_holder(ADDRESSES[2], fault_time)
 
     harness.cluster.hasys("switchover", "manual")
-    harness.cluster.hasys("resume", "paused")
+    harness.cluster.hasys("maintenance", "off", "--failover-only", "paused")
     harness.wait_running(dict.fromkeys(names, "n2"))
 
 
@@ -323,9 +323,9 @@ def test_a24_a1_a30_one_standby_backs_two_actives_and_status_shows_redundancy(
     message = harness.wait_event("RedundancyLost", group="g0", node="n3")
     assert message == english("event.RedundancyLost", group="g0", node="n3", cause=f"n1: {lost}")
     harness.cluster.restore()
-    harness.cluster.hasys("drain", "n1")  # A drained node votes but takes no groups.
+    harness.cluster.hasys("maintenance", "on", "--evacuate", "n1")  # A drained node votes but takes no groups.
     harness.wait_redundancy({name: node != "n1" for name, node in placement.items()})
-    harness.cluster.hasys("undrain", "n1")
+    harness.cluster.hasys("maintenance", "off", "--evacuate", "n1")
     harness.wait_redundancy(dict.fromkeys(placement, True))
     harness.power_off("n2")
     harness.wait_running(dict.fromkeys(placement, "n3"))
@@ -453,5 +453,5 @@ def test_a21_a11_text_menu_switches_over_fails_over_pauses_and_drains(harness: P
         menu.press("q")
         menu.read_to_end()
     assert menu.process.returncode == 0
-    history = harness.cluster.hasys("history", "shop")
+    history = harness.cluster.hasys("events", "--history", "shop")
     assert [operation for operation in ("switchover", "pause", "resume", "failover") if operation not in history] == []

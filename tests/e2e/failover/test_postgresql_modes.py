@@ -45,7 +45,7 @@ def test_planned_moves_in_asynchronous_mode_and_a_failover_in_quorum_mode_lose_n
     n1.run(
         "env",
         f"HOME={n1.disk}",
-        *cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest)),
+        *cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(manifest)),
     )
     cluster.apply(manifest.read_text())
     cluster.wait_redundant("db", timeout=90)
@@ -56,8 +56,8 @@ def test_planned_moves_in_asynchronous_mode_and_a_failover_in_quorum_mode_lose_n
     assert rows.ask("show synchronous_standby_names").strip() == ""
     cluster.hasys("switchover", "db", "--to", "n3", timeout=90)
     wait_for_standbys(cluster, 2)
-    cluster.hasys("drain", "n3", timeout=90)
-    cluster.hasys("undrain", "n3")
+    cluster.hasys("maintenance", "on", "--evacuate", "n3", timeout=90)
+    cluster.hasys("maintenance", "off", "--evacuate", "n3")
     assert_all_rows_are_served(rows)
     assert "AsynchronousFailover" not in cluster.hasys("events", "db")
 

@@ -33,7 +33,7 @@ def start_database(lab: Lab, **options: Any) -> tuple[Cluster, database.Writer]:
         database.install(cluster.machine(name), starts=name == "n1")
     cluster.wait_ready(90)
     n1, manifest = cluster.machine("n1"), lab.record.data / "db.yaml"
-    new = cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
+    new = cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(manifest))
     n1.run("env", f"HOME={n1.disk}", *new)
     cluster.apply(manifest.read_text())
     cluster.wait_redundant("db", timeout=90)
@@ -84,7 +84,7 @@ def test_a_standby_that_was_promoted_by_hand_becomes_a_standby_with_the_same_set
 @pytest.mark.deep
 def test_a_smaller_server_at_a_remote_site_keeps_its_own_value_and_gets_a_lowered_limit(lab: Lab) -> None:
     cluster, rows = start_database(lab, observers=("dr1",), options=("--site", "dr1=busan"))
-    until(lambda: "dr1:Following" in cluster.hasys("get", "postgresqls"), 90, "dr1 to follow")
+    until(lambda: "dr1:Following" in cluster.hasys("config", "get", "postgresqls"), 90, "dr1 to follow")
     cluster.hasys("postgresql", "config", "set", "db", "--node", "dr1", "shared_buffers=32MB", timeout=90)
     cluster.hasys("postgresql", "config", "set", "db", "shared_buffers=64MB", "max_connections=60", timeout=90)
     lines = cluster.hasys("postgresql", "restart", "db", "--yes", timeout=240).splitlines()

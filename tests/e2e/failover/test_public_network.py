@@ -55,7 +55,7 @@ def fresh_group(env: FailoverEnv) -> None:
     example in an earlier test.
     """
     env.settle()
-    env.cluster.hasys("delete", "group", GROUP)
+    env.cluster.hasys("config", "delete", "group", GROUP)
     env.cluster.apply(MANIFEST)
     env.cluster.wait_running(GROUP)
 

@@ -138,7 +138,7 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
 
     # During a drain, new clients go to the other nodes and established connections get time to finish.
     began = time.monotonic()
-    cluster.hasys("drain", "n3")
+    cluster.hasys("maintenance", "on", "--evacuate", "n3")
     drained_at = time.monotonic()
     assert drained_at - began >= DRAIN_SECONDS
     cluster.apply(farm_manifest())  # This must not send clients back to n3.
@@ -147,7 +147,7 @@ def test_clients_are_served_through_any_single_node_fault(lab: Lab, farm: tuple[
     assert established
     assert all(a.node for a in established), "a connection did not get its time"
     assert set(check_answers(clients, drained_at, lost=farm_clients.PERSISTENT_CLIENTS)) == {"n1", "n2"}
-    cluster.hasys("undrain", "n3")
+    cluster.hasys("maintenance", "off", "--evacuate", "n3")
     cluster.wait(lambda s: serving_nodes(s) == {*NODES}, 30, "n3 to serve again")
 
     # When the server is killed, the kernel closes its connections and the agent restarts it.

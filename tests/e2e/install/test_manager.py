@@ -33,7 +33,7 @@ def test_manager_service_serves_the_page_joins_a_cluster_and_survives_power_loss
         assert '<div id="page">' in machine.run(f'python3 -c "{FETCH_PAGE_SCRIPT}"').output
         fetch_help = FETCH_PAGE_SCRIPT.replace(":7443/", ":7443/help/")
         assert "<title>hasys manual</title>" in machine.run(f'python3 -c "{fetch_help}"').output
-        machine.run("hasys init --cluster shop --node n1=192.0.2.11 --out shop")
+        machine.run("hasys init --cluster shop --node n1=192.0.2.11 --save-to shop")
         machine.run("hasys install --config shop/n1/node.yaml --start")
         token = machine.run(f"hasys {CONTEXT} manager invite office").output.splitlines()[-1]
         machine.run(f"hasys manager join {token}")

@@ -146,7 +146,7 @@ def test_logical_consumer_misses_no_change_from_version_17_on() -> None:
         expected = {f"n[integer]:{number}" for number in db.writer.confirmed() - earlier}
         until(lambda: expected <= set(changes.read_text().split()), TIMEOUT_SECONDS, "every change", every=0.5)
 
-        db.upgrade("--rollback")
+        db.upgrade("--undo")
         db.wait_redundant()
         assert db.query("select count(*) from pg_replication_slots where slot_name = 'feed'") == "0"
         until(lambda: "SlotsLost" in db.cluster.hasys("events", "db"), TIMEOUT_SECONDS, "the loss to be reported")

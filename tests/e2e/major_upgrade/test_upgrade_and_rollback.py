@@ -34,7 +34,7 @@ def test_upgrade_keeps_every_row_and_rollback_quarantines_the_later_ones() -> No
         assert has_message(status, "database_status.upgrade_open", old=f"{OLD}/main"), status
         db.query("insert into t values (-1)")
 
-        db.upgrade("--rollback")
+        db.upgrade("--undo")
         assert db.wait_redundant() == "n2"
         rows = db.rows()
         assert (db.major_version(), before - rows, -1 in rows) == (OLD, set(), False)
@@ -95,7 +95,7 @@ def test_unusual_instance_survives_upgrade_rollback_second_upgrade_and_finish() 
         db.query("insert into items values (0)")
         db.wait_redundant()
 
-        db.upgrade("--rollback")
+        db.upgrade("--undo")
         assert (db.wait_redundant(), db.major_version(), db.query(facts)) == ("n2", 13, expected)
         [entry] = db.quarantine("n1")
         assert db.query_quarantine("n1", entry, "select count(*) from items") == "1001"
@@ -114,7 +114,7 @@ def test_unusual_instance_survives_upgrade_rollback_second_upgrade_and_finish() 
             assert not any(db.host_path(node, f"{HOME}/{name}").exists() for name in ("13/main", "wal"))
             assert db.host_path(node, f"{HOME}/18/main/pg_wal").readlink() == Path(HOME, "wal-18")
         with pytest.raises(CommandFailed, match=pattern("major_upgrade.no_open_upgrade")):
-            db.upgrade("--rollback")
+            db.upgrade("--undo")
         db.cluster.hasys("switchover", "db", timeout=TIMEOUT_SECONDS)
         assert (db.wait_redundant(), db.major_version(), db.query(facts)) == ("n1", 18, expected)
         assert -1 in db.rows()
@@ -136,7 +136,7 @@ def test_shared_and_own_settings_of_the_primary_survive_upgrade_and_rollback() -
         db.cluster.hasys("postgresql", "reload", "db")
         assert (show("n1", "work_mem"), show("n2", "work_mem"), show("n1", "cluster_name")) == ("5MB", "7MB", "first")
 
-        db.upgrade("--rollback")
+        db.upgrade("--undo")
         db.wait_redundant()
         db.cluster.hasys("postgresql", "reload", "db")
         assert (show("n1", "work_mem"), show("n2", "work_mem"), show("n1", "cluster_name")) == ("5MB", "7MB", "first")
@@ -163,15 +163,15 @@ def test_plain_data_directory_is_upgraded_and_rolled_back_without_the_upgraded_n
         assert has_message(db.upgrade("--to", "18"), "cli_upgrade.already")
         db.query("insert into t values (-1)")
 
-        db.cluster.hasys("pause", "db")
+        db.cluster.hasys("maintenance", "on", "--failover-only", "db")
         db.cluster.lab.power_off("n1")
         db.cluster.wait_now(lambda s: any(n["state"] == "Lost" for n in s["nodes"]), TIMEOUT_SECONDS, "n1 to be lost")
-        db.upgrade("--rollback")
+        db.upgrade("--undo")
         db.wait_for_writes()
         assert (db.major_version(), before - db.rows()) == (OLD, set())
 
         db.cluster.lab.power_on("n1")
-        db.cluster.hasys("resume", "db")
+        db.cluster.hasys("maintenance", "off", "--failover-only", "db")
         assert db.wait_redundant() == "n2"
         [entry] = [entry for entry in db.quarantine("n1") if "shop-18" in str(entry)]
         assert db.query_quarantine("n1", entry, "select n from t where n < 0") == "-1"
@@ -205,7 +205,7 @@ def test_asynchronous_group_keeps_its_backups_working_across_upgrade_and_rollbac
         assert has_message(output, "cli_upgrade.rehearsed"), output
         assert (db.major_version(), db.writer.lost()) == (OLD, 0)
         back_up()
-        db.upgrade("--rollback")
+        db.upgrade("--undo")
         back_up()
         assert (db.major_version(), before - db.rows()) == (14, set())
         archives = {path.name for path in repository.glob("archive/db/*-*") if any(path.rglob("0000*"))}

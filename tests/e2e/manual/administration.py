@@ -52,10 +52,10 @@ def wait_state(servers: Servers, node: str, state: str, machine: str = "n1") -> 
 
 
 def wait_voting(servers: Servers, *names: str) -> None:
-    """Wait until ``hasys member list`` shows exactly these members, each as the leader or a follower."""
+    """Wait until ``hasys node list`` shows exactly these members, each as the leader or a follower."""
 
     def is_reached() -> bool:
-        result = servers["n1"].run("hasys member list -o json", check=False)
+        result = servers["n1"].run("hasys node list -o json", check=False)
         members = [] if result.status else json.loads(result.output)["members"]
         is_voting = {member["name"]: member["state"] in ("Leader", "Follower") for member in members}
         return is_voting == dict.fromkeys(names, True)

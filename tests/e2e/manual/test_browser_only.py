@@ -189,7 +189,7 @@ def test_new_administrator_needs_only_the_browser(
 
     servers["w"].power_on()
     boot_server(servers, "n3")
-    servers.wait_success("n2", "hasys member list")
+    servers.wait_success("n2", "hasys node list")
     if is_manager_protected:
         log_in_at(servers, tab, language, MANAGER_ADDRESS)
     server_flows.replace_server(tab, language, "n1", "n3", [ADDRESSES["n3"]], servers["n3"].run)

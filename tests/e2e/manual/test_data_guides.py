@@ -38,11 +38,11 @@ def servers(cluster: Servers) -> Iterator[Servers]:
         if not cluster[name].machine.on:
             cluster[name].power_on()
     for group in cluster.status()["groups"]:
-        cluster["n1"].run(f"hasys delete group {group['name']}")
+        cluster["n1"].run(f"hasys config delete group {group['name']}")
 
 
 def _entry_id(servers: Servers, kind: str) -> str:
-    entries = json.loads(servers["n2"].run("hasys quarantine list -o json").output)
+    entries = json.loads(servers["n2"].run("hasys data quarantine list -o json").output)
     return str(next(entry["id"] for entry in entries if entry["kind"] == kind))
 
 

@@ -209,7 +209,7 @@ def _restart_primary_site_without_wan_link(servers: Servers, page: Reader) -> No
 
 def _lose_remote_site_during_move(servers: Servers, page: Reader) -> None:
     journal = "timeout 90 journalctl --follow --no-tail --since=-1s 2>/dev/null"
-    servers["n1"].run("systemd-run --unit=site-move hasys site move busan --yes")
+    servers["n1"].run("systemd-run --unit=site-move hasys cluster site move busan --yes")
     servers["dr1"].run(f"grep -m 1 'takes over and starts a new cluster generation' <({journal})")
     servers["dr1"].power_off()
     servers["n1"].run("systemctl kill --signal=KILL site-move", check=False)

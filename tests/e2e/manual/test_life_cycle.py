@@ -198,7 +198,7 @@ def _replace_first_server(servers: Servers) -> str:
     servers["n2"].run(f"scp -qr /root/later {ADDRESSES['n4']}:")
     _install_later_packages(servers, "n4")
     _configure_postgresql(servers, "n4")
-    replace = f"hasys member replace n1 n4 --address {ADDRESSES['n4']}"  # It prints a token and waits for its use.
+    replace = f"hasys node replace n1 n4 --address {ADDRESSES['n4']}"  # It prints a token and waits for its use.
     servers.write("n2", "replace", f"{replace} >/root/screen 2>&1\necho $? >/root/status\n")
     servers["n2"].run("systemd-run --setenv HOME=/root sh /root/replace")
     run(servers, "n4", servers.wait_success("n2", "grep -o 'hasys join [0-9].*' /root/screen").splitlines()[0])
@@ -211,15 +211,15 @@ def _replace_first_server(servers: Servers) -> str:
 
 def _restore_backup(servers: Servers) -> str:
     """Take a backup, move the databases to the new server, and restore the state in which they ran on the old one."""
-    run(servers, "n2", "hasys backup shop.backup --no-encryption")
+    run(servers, "n2", "hasys cluster backup shop.backup --no-encryption")
     for database in DATABASES:
         run(servers, "n2", f"hasys switchover {database.unit} --to n4")
         _wait_for_new_row(servers, database)
     for name in ("n2", "n4", "w"):
         run(servers, name, f"systemctl stop hasys-shop-{name}")
-    run(servers, "n2", "hasys restore shop.backup --yes")
+    run(servers, "n2", "hasys cluster restore shop.backup --yes")
     for name in ("n4", "w"):
-        run(servers, name, "hasys restore --rejoin")
+        run(servers, name, "hasys cluster restore --rejoin")
     return "n2"
 
 

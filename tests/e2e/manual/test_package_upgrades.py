@@ -41,7 +41,7 @@ def servers(images: Images) -> Iterator[Servers]:
             "systemctl restart mariadb && mariadb -e \"create database d; create table d.t (n int); create user w@'%';"
             " grant all on d.* to w@'%'; insert into d.t values (0)\""
         )
-        servers["n1"].run(f"hasys module install mariadb --group db --set address={ADDRESS}/24 --set cloud= --yes")
+        servers["n1"].run(f"hasys protect --module mariadb --group db --set address={ADDRESS}/24 --set cloud= --yes")
         servers.wait_redundant("db")
         yield servers
 
@@ -99,10 +99,10 @@ def test_standby_upgrade_changes_neither_replica_nor_service(servers: Servers) -
     servers[standby].run(
         f"! grep 'new default' {CONFIG_FILE} && grep -r 'new default' /etc/hasys/*/*/data/package-changes"
     )
-    assert "db/db-config" in servers[standby].run("hasys quarantine list").output
+    assert "db/db-config" in servers[standby].run("hasys data quarantine list").output
     servers[standby].run("sh repack 2 true && dpkg --force-confold -i /tmp/server.deb && ! touch /var/lib/mysql/x")
     _assert_clean(servers, standby)
-    servers[active].run("hasys directory compare db/db-data")
+    servers[active].run("hasys data verify db/db-data")
     servers[active].run(f"hasys switchover db --to {standby}")
     assert _add_row(servers, "n1") == rows + 1
 

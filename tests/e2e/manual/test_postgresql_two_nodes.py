@@ -9,7 +9,7 @@ from tests.e2e.manual.servers import Servers
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 CLIENT_PSQL = "PGPASSWORD=secret PGCONNECT_TIMEOUT=2 psql -h 192.0.2.120 -U postgres -Atq shop"
-IS_IN_SYNC = "hasys get postgresql --group db | grep {}:InStep"
+IS_IN_SYNC = "hasys config get postgresql --group db | grep {}:InStep"
 EXISTING_SETUP = """set -e
 echo 'ko_KR.UTF-8 UTF-8' >>/etc/locale.gen; locale-gen
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db.example -keyout /etc/ssl/private/db.key -out /etc/ssl/db.crt

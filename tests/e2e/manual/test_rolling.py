@@ -1,4 +1,4 @@
-"""Reboot all members with ``hasys rolling``, and stop PostgreSQL in maintenance mode."""
+"""Reboot all members with ``hasys cluster patch``, and stop PostgreSQL in maintenance mode."""
 
 import subprocess
 from collections.abc import Iterator
@@ -48,12 +48,12 @@ def _run_to_the_end(servers: Servers, name: str, arguments: str) -> list[str]:
         try:
             # At shutdown, systemd sends SIGSTOP to all processes. nsenter then stops itself and never reaps its child,
             # so the machine cannot finish its shutdown until the timeout has killed nsenter.
-            status = servers[name].run("hasys rolling --status", check=False, timeout=STATUS_SECONDS)
+            status = servers[name].run("hasys cluster patch --status", check=False, timeout=STATUS_SECONDS)
         except LabError, ValueError, subprocess.SubprocessError:  # It is shutting down.
             return False
         return has_message(status.output, "cli_rolling.finished")
 
-    servers.write(name, "start", f"hasys rolling {arguments} >/root/log 2>&1")
+    servers.write(name, "start", f"hasys cluster patch {arguments} >/root/log 2>&1")
     servers[name].run("systemd-run sh /root/start")
     try:
         until(is_finished, RUN_SECONDS, "the end of the run", every=3)
@@ -69,18 +69,20 @@ def test_two_nodes_without_a_witness_continue_after_ctrl_c(images: Images) -> No
         servers.boot("n1", "n2")
         servers.follow("guides/two-servers.md", "Create a cluster with manual failover")
         servers.follow("guides/install.md", "Start a web server")
-        servers.wait_success("n1", "hasys rolling --dry-run --reboot")
+        servers.wait_success("n1", "hasys cluster patch --dry-run --reboot")
         command = "echo run >>/root/runs; timeout 200 sh -c 'until [ -e /root/go ]; do sleep 1; done' && hasys renew"
         for name in ("n1", "n2"):
             servers.write(name, "patch", command)
-        servers["n1"].run("touch go; systemd-run --unit typed hasys rolling --reboot -- sh /root/patch")
+        servers["n1"].run("touch go; systemd-run --unit typed hasys cluster patch --reboot -- sh /root/patch")
         servers.wait_success("n2", "test -e runs")
         servers["n1"].run("systemctl kill --signal=INT typed")
         servers.wait_success("n1", "! systemctl is-active typed")
-        stopped = servers["n1"].run("hasys rolling --status", check=False)
+        stopped = servers["n1"].run("hasys cluster patch --status", check=False)
         assert stopped.status == 1
         assert has_message(stopped.output, "cli_rolling.advice_node", node="n2")
-        assert has_message(servers["n1"].run("hasys rolling -- true", check=False).output, "cli_rolling.unfinished")
+        assert has_message(
+            servers["n1"].run("hasys cluster patch -- true", check=False).output, "cli_rolling.unfinished"
+        )
 
         servers["n2"].run("touch go")
         assert _run_to_the_end(servers, "n1", "--continue") == ["n2", "n1"]

@@ -21,4 +21,4 @@ def test_restore_quarantines_a_version_that_is_newer_than_the_backup(servers: Se
     servers.follow("advanced/cluster-restore.md", "Restore the cluster state")
     active = servers[servers.wait_redundant("app")["active"]]
     assert active.run(f"cat {FILE} {FILE}.hasys-old").output.splitlines() == ["port = 1", "port = 2"]
-    assert "app/app-file1" in active.run("hasys quarantine list").output
+    assert "app/app-file1" in active.run("hasys data quarantine list").output

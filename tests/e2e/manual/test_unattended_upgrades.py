@@ -66,6 +66,6 @@ def test_unattended_upgrades_move_no_group_and_lose_no_row(servers: Servers) -> 
     assert _add_rows(servers) == (2, 2)
     assert servers["n1"].run("hasys events --limit 1000").output.count("MoveStarted") == moves
     servers.wait_redundant("mariadb")
-    servers["n1"].run("hasys drain n1")
-    servers["n1"].run("hasys undrain n1")
+    servers["n1"].run("hasys maintenance on --evacuate n1")
+    servers["n1"].run("hasys maintenance off --evacuate n1")
     assert _add_rows(servers) == (3, 3)

@@ -138,7 +138,7 @@ def test_row_25_power_loss_of_all_members_during_writes_loses_no_acknowledged_wr
         for name in cluster.members:
             cluster.lab.power_on(name)
         cluster.wait_redundant(GROUP)
-        resource = json.loads(cluster.hasys("get", "delay", "ledger", "-g", "g", "-o", "json"))
+        resource = json.loads(cluster.hasys("config", "get", "delay", "ledger", "-g", "g", "-o", "json"))
         assert int(resource["metadata"]["labels"]["seq"]) >= before
         # The lambda is called within this iteration.
         until(lambda: last_acknowledged(output) > before + 20, 30, "new writes")  # noqa: B023
@@ -163,7 +163,9 @@ def test_row_33_leader_with_a_hung_disk_steps_down_without_a_failover(cluster: C
         epoch = cluster.group(GROUP)["epoch"]
         disks.hang()
         fault_time = time.monotonic()
-        cluster.hasys("drain", "n1" if active == "n2" else "n2")  # A write makes the leader notice its disk.
+        cluster.hasys(
+            "maintenance", "on", "--evacuate", "n1" if active == "n2" else "n2"
+        )  # A write makes the leader notice its disk.
         cluster.wait(lambda s: s["cluster"]["leader"] not in ("", leader), 15, "another leader")
         pause(2)
         assert cluster.group(GROUP)["epoch"] == epoch
@@ -256,7 +258,7 @@ def test_row_30_garbage_and_foreign_clients_are_refused_and_counted_on_every_por
     foreign = tmp_path / "foreign"
     addresses = [f"{name}={host}" for name, host in zip(cluster.members, hosts, strict=True)]
     run(*hasys_command(), "init", "--cluster", "demo", "--node", addresses[0], "--node", addresses[1], "--witness",
-        addresses[2], "--out", str(foreign))  # fmt: skip
+        addresses[2], "--save-to", str(foreign))  # fmt: skip
     command = [*hasys_command(), "--context", str(foreign / "client" / "client.yaml"), "switchover", GROUP]
     result = subprocess.run(cluster.lab.client.command(*command), capture_output=True, text=True, check=False)
     assert result.returncode in (1, 3), result.stdout
@@ -347,7 +349,9 @@ def test_row_39_wiped_voter_does_not_count_toward_quorum_and_no_write_is_lost(sc
     cluster, lab = scenario.env.cluster, scenario.env.lab
     data = [cluster.folder / scenario.standby / "data", lab.record.data / f"etcd-{scenario.standby}"]
     lab.power_off(scenario.standby)
-    cluster.hasys("pause", GROUP, "--reason", "the last word before")  # Acknowledged by the Active and the witness.
+    cluster.hasys(
+        "maintenance", "on", "--failover-only", GROUP, "--reason", "the last word before"
+    )  # Acknowledged by the Active and the witness.
     lab.power_off("w")
     scenario.env.wait_holder(None, timeout=LEASE_EXPIRY_SECONDS + 1)
     run("rm", "-rf", *map(str, data))
@@ -355,11 +359,11 @@ def test_row_39_wiped_voter_does_not_count_toward_quorum_and_no_write_is_lost(sc
     pause(5)
     assert scenario.env.watch.holders(VIP) == []
     with pytest.raises(CommandFailed):
-        cluster.hasys("resume", GROUP, "--timeout", "2s")
+        cluster.hasys("maintenance", "off", "--failover-only", GROUP, "--timeout", "2s")
     lab.power_on("w")
     cluster.wait(lambda s: s["cluster"]["quorum"], 20, "a majority")
     assert group_of(cluster.status(), GROUP)["paused"]
-    cluster.hasys("resume", GROUP)
+    cluster.hasys("maintenance", "off", "--failover-only", GROUP)
     if isinstance(cluster, EtcdCluster):
         cluster.replace_server(scenario.standby)
     assert cluster.wait_redundant(GROUP) == scenario.active

@@ -200,7 +200,7 @@ def test_row_28_group_that_does_not_stop_is_fenced_without_affecting_other_group
         )
         scenario.assert_unmoved(fault_time)
     finally:
-        cluster.hasys("delete", "group", "stuck")
+        cluster.hasys("config", "delete", "group", "stuck")
 
 
 @pytest.mark.deep

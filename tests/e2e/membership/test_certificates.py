@@ -38,7 +38,11 @@ def test_no_write_fails_during_renewals_and_a_ca_replacement() -> None:
         set_days_left(ca, 100, homes["n1"] / "node.crt", homes["n2"] / "node.crt")
         until(lambda: {days_left(file) for file in certificates} == {731}, 150, "all members to be renewed", every=1)
         old_ca = (ca / "ca.crt").read_bytes()
-        print(cluster.machine("n1").run(*cluster.command("cert", "renew", "--replace-ca", "--yes"), timeout=300))
+        print(
+            cluster.machine("n1").run(
+                *cluster.command("cluster", "cert", "renew", "--replace-ca", "--yes"), timeout=300
+            )
+        )
         assert not any(old_ca in (home / "ca.crt").read_bytes() for home in homes.values())
         workload.check("n1")
         for group in GROUPS:

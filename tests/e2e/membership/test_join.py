@@ -52,28 +52,28 @@ def test_bare_machines_form_cluster_whose_service_survives_leaving_member(machin
     for machine in (n1, n2, w):
         assert [group["phase"] for group in status(machine)["groups"]] == ["Running"]
     with pytest.raises(LabError, match=pattern("authorization.own_node_only")):
-        hasys(w, "drain", "n1")
+        hasys(w, "maintenance", "on", "--evacuate", "n1")
 
     [(name, join_command)] = JOIN_COMMAND_PATTERN.findall(
-        hasys(n1, "member", "add", "n3", "--role", "Observer", "--address", n3.address())
+        hasys(n1, "node", "add", "n3", "--role", "Observer", "--address", n3.address())
     )
     assert name == "n3"
     assert has_message(hasys(n3, *join_command.split()), "join.cluster_ready", cluster="shop")
 
     with pytest.raises(LabError, match=pattern("leave.no_admin_certificate", node="n3")):
-        hasys(n3, "leave", "--yes")
-    hasys(n1, "member", "remove", "n3")
+        hasys(n3, "node", "leave", "--yes")
+    hasys(n1, "node", "remove", "n3")
     hasys(n3, "install", "--remove", "--config", "/etc/hasys/shop/n3")
     assert not n3.processes("hasys")
 
     hasys(n1, "switchover", GROUP, "--to", "n2")
     w.run("systemctl", "stop", "hasys-shop-w", "hasys-shop-w-store")
-    until(lambda: "Unreachable" in hasys(n1, "member", "list"), 30, "the witness to be missed")
+    until(lambda: "Unreachable" in hasys(n1, "node", "list"), 30, "the witness to be missed")
     with pytest.raises(LabError, match=pattern("member_workflow.would_lose_quorum", node="n2", names="w")):
-        hasys(n2, "leave", "--yes")
+        hasys(n2, "node", "leave", "--yes")
     w.run("systemctl", "start", "hasys-shop-w")
-    until(lambda: "Unreachable" not in hasys(n1, "member", "list"), 30, "the witness to be back")
-    assert has_message(hasys(n2, "leave", "--yes"), "leave.removed")
+    until(lambda: "Unreachable" not in hasys(n1, "node", "list"), 30, "the witness to be back")
+    assert has_message(hasys(n2, "node", "leave", "--yes"), "leave.removed")
     assert not n2.processes("hasys")
     assert n2.run("ls", "-A", "/etc/hasys") == ""
     [group] = status(n1)["groups"]

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.lab
 
 
 def member_states(cluster: Cluster) -> dict[str, str]:
-    response = json.loads(cluster.hasys("member", "list", "-o", "json"))
+    response = json.loads(cluster.hasys("node", "list", "-o", "json"))
     return {member["name"]: member["state"] for member in response["members"]}
 
 
@@ -31,7 +31,7 @@ def test_empty_replacement_of_the_first_server_receives_every_write_and_the_old_
         cluster, lab = workload.cluster, workload.cluster.lab
         lab.power_off("n1")
         cluster.wait_running("shop", "n2")
-        command = ("member", "replace", "n1", "n4", "--address", "10.77.0.9,10.78.0.9", "--out", str(cluster.folder))
+        command = ("node", "replace", "n1", "n4", "--address", "10.77.0.9,10.78.0.9", "--save-to", str(cluster.folder))
         with pytest.raises(CommandFailed, match=pattern("member_workflow.not_voting", node="n4")):
             cluster.hasys(*command, "--timeout", "10ms")
         n4 = lab.machine("n4", 9, (*hasys_command(), "node", "run", "--config", str(cluster.folder / "n4/node.yaml")))
@@ -40,7 +40,7 @@ def test_empty_replacement_of_the_first_server_receives_every_write_and_the_old_
         assert has_message(cluster.hasys(*command, timeout=90), "member_workflow.replaced", old="n1", node="n4")
         assert workload.replica_states() == {"n2": "Writing", "n4": "InStep"}
         assert member_states(cluster).keys() == {"n2", "n4", "w"}
-        assert "firstCopy: n2" in cluster.hasys("get", "directories", "-o", "yaml")
+        assert "firstCopy: n2" in cluster.hasys("config", "get", "directories", "-o", "yaml")
 
         lab.power_on("n1")
         until(lambda: "no longer a member" in cluster.machine("n1").log.read_text(), 30, "n1 to learn of its removal")
@@ -56,7 +56,7 @@ def test_empty_replacement_of_the_first_server_receives_every_write_and_the_old_
 def test_group_keeps_running_through_the_checkpoints_after_its_running_server_was_replaced() -> None:
     with directory_workload(firstCopy="n1") as workload:
         cluster = workload.cluster
-        command = ("member", "replace", "n1", "n4", "--address", "10.77.0.9,10.78.0.9", "--out", str(cluster.folder))
+        command = ("node", "replace", "n1", "n4", "--address", "10.77.0.9,10.78.0.9", "--save-to", str(cluster.folder))
         with pytest.raises(CommandFailed, match=pattern("member_workflow.not_voting", node="n4")):
             cluster.hasys(*command, "--timeout", "10ms")
         config = str(cluster.folder / "n4/node.yaml")
@@ -81,11 +81,11 @@ def test_witness_is_replaced_while_group_runs_and_new_witness_grants_leases(lab:
     before = cluster.group("web")
 
     options = ("--role", "Witness", "--address", "10.77.0.9,10.78.0.9", "--ca", str(cluster.folder / "ca"))
-    cluster.hasys("member", "add", "w2", *options, "--out", str(cluster.folder))
+    cluster.hasys("node", "add", "w2", *options, "--save-to", str(cluster.folder))
     config = str(cluster.folder / "w2" / "node.yaml")
     lab.machine("w2", 9, (*hasys_command(), "witness", "run", "--config", config))
     until(lambda: member_states(cluster).get("w2") == "Follower", 15, "w2 to vote")
-    cluster.hasys("member", "remove", "w")
+    cluster.hasys("node", "remove", "w")
     lab.power_off("w")
     for node in ("n1", "n2"):
         until(
@@ -113,7 +113,7 @@ def test_removed_node_logs_removal_once_keeps_running_and_shows_it_in_status(lab
     cluster.wait_ready()
     removed = cluster.machine("n2")
     agents = removed.processes("agent")
-    cluster.hasys("member", "remove", "n2")
+    cluster.hasys("node", "remove", "n2")
     log_line = "hasys.reconciler.cluster.store_client: n2 is no longer a member of the cluster; stop hasys on this node"
     until(lambda: log_line in removed.log.read_text(), 15, "its agent to say so")
 

@@ -125,7 +125,7 @@ def test_a24_node_among_100_members_receives_only_its_groups_and_takes_over(lab:
             f"{name}'s new agent",
         )
     assert cluster.group("web")["epoch"] == 1
-    assert cluster.hasys("run", "o1", "--", "echo", "heard").strip() == "heard"
+    assert cluster.hasys("node", "exec", "o1", "--", "echo", "heard").strip() == "heard"
     cluster.hasys("switchover", "web")
     lab.power_off("n2")
     cluster.wait(lambda s: are_running(s, {"web": "o1", "other": "n1"}), TIMEOUT_SECONDS, "web to be back on o1")

@@ -26,7 +26,7 @@ def test_address_fails_over_with_the_vote_of_a_shared_witness() -> None:
     with lab_or_skip() as lab:
         cluster, links = Cluster(lab), lab.record.data / "witness.d"
         other = ["--node=n1=10.77.0.11", "--node=n2=10.77.0.12", "--witness=w=10.77.0.3"]
-        run(*hasys_command(), "init", "--cluster=other", *other, f"--out={lab.record.data / 'other'}")
+        run(*hasys_command(), "init", "--cluster=other", *other, f"--save-to={lab.record.data / 'other'}")
         links.mkdir()
         (links / "demo").symlink_to(cluster.folder / "w" / "node.yaml")
         (links / "other").symlink_to(lab.record.data / "other" / "w" / "node.yaml")
@@ -85,33 +85,33 @@ def test_witness_is_shared_by_joining_and_is_upgraded_and_removed_with_its_clust
         with pytest.raises(LabError, match=pattern("join.witness_name_taken", path="/etc/hasys/shop")):
             hasys(w, *join)
         n2.run("systemctl", "stop", "hasys-shop-n2-store")
-        until(lambda: "Unreachable" in hasys(n1, "member", "list"), 60, "n2 to be missed")
+        until(lambda: "Unreachable" in hasys(n1, "node", "list"), 60, "n2 to be missed")
         with pytest.raises(LabError, match=pattern("shared_witness.conversion_unsafe", names="shop")):
-            hasys(w, *join, "--home", "/etc/hasys/shop-2")
+            hasys(w, *join, "--base-dir", "/etc/hasys/shop-2")
         n2.run("systemctl", "start", "hasys-shop-n2-store")
-        until(lambda: "Unreachable" not in hasys(n1, "member", "list"), 60, "n2 to be back")
-        assert has_message(hasys(w, *join, "--home", "/etc/hasys/shop-2"), "shared_witness.added", name="shop-2")
+        until(lambda: "Unreachable" not in hasys(n1, "node", "list"), 60, "n2 to be back")
+        assert has_message(hasys(w, *join, "--base-dir", "/etc/hasys/shop-2"), "shared_witness.added", name="shop-2")
         assert units(w) == [UNIT]
         until(lambda: states(w) == {"shop": "Ready", "shop-2": "Ready"}, 60, "both clusters to be ready")
         assert not w.run("find", "/etc/hasys/", "-name", "journal.*")
 
-        assert "serving as w" in hasys(m1, "logs", "w")
+        assert "serving as w" in hasys(m1, "node", "logs", "w")
         with pytest.raises(LabError, match=pattern("job.shared_witness")):
-            hasys(m1, "rolling", "--yes", "--", "true")
+            hasys(m1, "cluster", "patch", "--yes", "--", "true")
         doctor = w.run("sh", "-c", '"$@" doctor || true', "sh", *hasys_command(), timeout=120)
         assert has_message(doctor, "doctor.shared_witness_summary", ready=2, count=2)
-        assert has_message(hasys(w, "upgrade"), "renew.up_to_date")
+        assert has_message(hasys(w, "node", "upgrade"), "renew.up_to_date")
         assert has_message(hasys(w, "renew"), "shared_witness.restarted")
         until(lambda: states(w) == {"shop": "Ready", "shop-2": "Ready"}, 60, "both clusters to be ready again")
 
         with pytest.raises(LabError, match=pattern("leave.no_admin_certificate", node="w")):
             hasys(w, "witness", "remove", "shop-2", "--yes")
-        hasys(m1, "member", "remove", "w")
+        hasys(m1, "node", "remove", "w")
         hasys(w, "witness", "remove", "shop-2", "--yes")
         assert states(w) == {"shop": "Ready"}
         assert w.run("ls", "/etc/hasys").split() == ["shop", "witness.d"]
 
-        hasys(w, "uninstall", "--yes")
+        hasys(w, "node", "uninstall", "--yes")
         assert (units(w), w.run("ls", "/etc/hasys").split()) == ([], ["shop"])
         hasys(w, "witness", "add", "--config", "/etc/hasys/shop/w")
         until(lambda: states(w) == {"shop": "Ready"}, 60, "shop to be served again")
@@ -154,7 +154,7 @@ def test_running_two_node_cluster_gains_a_shared_witness_and_fails_over() -> Non
     with lab_or_skip() as lab:
         n1, n2, w = (booted.bare(lab, name, host) for host, name in enumerate(("n1", "n2", "w"), start=1))
         other = ["--node=n1=10.77.0.11", "--node=n2=10.77.0.12", f"--witness=w={w.address()}"]
-        hasys(w, "init", "--cluster=other", *other, "--out=/etc/hasys/other")
+        hasys(w, "init", "--cluster=other", *other, "--save-to=/etc/hasys/other")
         hasys(w, "witness", "add", "--config=/etc/hasys/other/w")
         nodes = [f"--node=n1={n1.address()}", f"--node=n2={n2.address()}"]
         [(_, join)] = JOIN_COMMAND_PATTERN.findall(hasys(n1, "init", "--cluster=shop", "--policy=safe", *nodes))
@@ -162,7 +162,7 @@ def test_running_two_node_cluster_gains_a_shared_witness_and_fails_over() -> Non
         hasys(n1, "apply", "-f", "-", "--wait", feed=group_manifest(GROUP) + address_manifest(f"{VIP}/24"))
         probe, watch = lab.probe(VIP), lab.watch([VIP], ["n1", "n2"])
 
-        added = hasys(n1, "member", "add", "w", "--role=Witness", f"--address={w.address()}")
+        added = hasys(n1, "node", "add", "w", "--role=Witness", f"--address={w.address()}")
         [(_, join)] = JOIN_COMMAND_PATTERN.findall(added)
         assert has_message(hasys(w, *join.split()), "shared_witness.added", name="shop")
 

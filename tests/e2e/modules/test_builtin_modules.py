@@ -36,7 +36,7 @@ def test_module_installs_with_one_command_and_loses_no_data(module: Module, modu
         runner = Play(Cluster(lab), module, module.name, module_test)
         runner.prepare()
         manifest = lab.record.data / "made.yaml"
-        runner.install("--out", str(manifest))
+        runner.install("--save-to", str(manifest))
         start = time.monotonic()
         print(runner.install("--yes"))
         print(f"protected after {time.monotonic() - start:.1f} s", flush=True)

@@ -80,7 +80,7 @@ def test_standby_gets_the_configuration_and_an_unreachable_service_moves_only_on
     assert (runner.strike("power").lost, runner.active) == (0, "n2")
     assert n2.run("mariadb", "-NBe", "select @@max_connections").strip() == "77"
     assert "mariadb-config" in n2.run(
-        *hasys_command(), "quarantine", "list", "--config", f"{cluster.folder}/n2/node.yaml"
+        *hasys_command(), "data", "quarantine", "list", "--config", f"{cluster.folder}/n2/node.yaml"
     )
 
     bind(n2, "127.0.0.1")
@@ -158,7 +158,7 @@ def test_server_that_listens_only_at_the_virtual_ip_is_healthy_and_never_blocks_
     runner.install("--yes")
     for _ in range(3):
         n1.run("sh", "-c", "rm -f /run/hasys-mariadb-*")
-        cluster.hasys("try", "mariadb-answers")
+        cluster.hasys("doctor", "monitor", "mariadb-answers")
     assert n1.run("mariadb", "-h", "10.77.0.100", "-u", "w", "-NBe", "select 1").strip() == "1"
 
 
@@ -169,5 +169,5 @@ def test_tcp_monitor_does_not_make_mariadb_block_the_clients_on_the_active(runne
     runner.install("--yes")
     cluster.apply(TCP_MONITOR)
     for _ in range(3):
-        cluster.hasys("try", "port")
+        cluster.hasys("doctor", "monitor", "port")
     assert n1.run("mariadb", "-h", "10.77.0.100", "-u", "w", "-NBe", "select 1").strip() == "1"

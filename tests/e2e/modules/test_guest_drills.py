@@ -160,7 +160,7 @@ class TestPlainGuest:
         assert has_message(output, "proof.passed")
         proofs = group_of(guest.cluster.status(), NAME)["proofs"]
         assert [(item["node"], item["proven"]) for item in proofs] == [(guest.second.name, True)]
-        guest.cluster.hasys("delete", "monitor", monitor.metadata.name, "-g", NAME)
+        guest.cluster.hasys("config", "delete", "monitor", monitor.metadata.name, "-g", NAME)
 
     def test_clone_needs_nothing_of_the_server_and_starts_nothing_else(self, guest: DatabaseGuest) -> None:
         guest.second.run("virsh", "define", "/dev/stdin", feed=OTHER_GUEST)

@@ -59,7 +59,7 @@ class TestUpkeep:
         assert "backingStore type" not in guest.first.run("virsh", "dumpxml", NAME)
 
     def test_paused_guest_is_not_taken_for_hung(self, guest: DatabaseGuest) -> None:
-        monitor = json.loads(guest.cluster.hasys("get", "monitor", f"{NAME}-agent", "-g", NAME, "-o", "json"))
+        monitor = json.loads(guest.cluster.hasys("config", "get", "monitor", f"{NAME}-agent", "-g", NAME, "-o", "json"))
         guest.first.run("virsh", "suspend", NAME)
         try:
             outputs = [guest.first.run(*monitor["spec"]["script"]["command"]) for _ in range(2)]

@@ -51,8 +51,8 @@ def wait_served_by(guest: LinuxGuest, node: Machine) -> None:
 def test_switchover_and_drain_keep_the_guest_and_its_connection(guest: LinuxGuest) -> None:
     before = guest.identity()
     pauses = [guest.move("switchover", "kvm"), guest.move("switchover", "kvm")]
-    guest.cluster.hasys("drain", guest.active, timeout=PROGRESS)
-    guest.cluster.hasys("undrain", guest.active)
+    guest.cluster.hasys("maintenance", "on", "--evacuate", guest.active, timeout=PROGRESS)
+    guest.cluster.hasys("maintenance", "off", "--evacuate", guest.active)
     guest.whole()
     guest.served()
     print("the guest paused for", ", ".join(f"{pause:.2f} s" for pause in pauses))

@@ -61,7 +61,7 @@ def cluster() -> Iterator[Cluster]:
 
 def run_module(cluster: Cluster, *arguments: str, settings: str = "") -> str:
     options = [argument for setting in settings.split() for argument in ("--set", setting)]
-    return cluster.machine("n1").run(*cluster.command("module", *arguments, *options, "--yes"), timeout=WAIT_SECONDS)
+    return cluster.machine("n1").run(*cluster.command(*arguments, *options, "--yes"), timeout=WAIT_SECONDS)
 
 
 def switch_over(cluster: Cluster, node: str) -> None:
@@ -85,7 +85,10 @@ def test_cloud_address_follows_the_group(cluster: Cluster) -> None:
     def holder() -> str:
         return (cloud / "holder").read_text().strip()
 
-    install, upgrade = ("install", str(module), "--group", "db"), ("upgrade", "db", "--from", str(module))
+    install, upgrade = (
+        ("protect", "--module", str(module), "--group", "db"),
+        ("module", "upgrade", "db", "--from", str(module)),
+    )
     with pytest.raises(LabError, match="aws configure set region"):
         run_module(cluster, *install, settings=f"{ADDRESS} cloud=aws")
     run_on_nodes(cluster, "mkdir -p /root/.aws; echo region = eu-west-1 >/root/.aws/config")
@@ -130,21 +133,21 @@ def test_oracle_is_upgraded_to_the_agents_and_back(cluster: Cluster) -> None:
         )
         before = oracle_processes(n1)
         with pytest.raises(LabError, match="tnsping ORCL"):
-            run_module(cluster, "upgrade", "db")
+            run_module(cluster, "module", "upgrade", "db")
         run_on_nodes(cluster, f"echo 'ORCL = (HOST=10.77.0.100)' >{HOME}/network/admin/tnsnames.ora")
         with pytest.raises(LabError, match=r"C##OCFMON.*/etc/hasys/oracle\.secret"):
-            run_module(cluster, "upgrade", "db")
+            run_module(cluster, "module", "upgrade", "db")
         run_on_nodes(cluster, "mkdir -p /etc/hasys; umask 077; echo monpassword=s3cret >/etc/hasys/oracle.secret")
         with pytest.raises(LabError, match="would reject the account name OCFMON"):
-            run_module(cluster, "upgrade", "db", settings="monitor-user=OCFMON")
+            run_module(cluster, "module", "upgrade", "db", settings="monitor-user=OCFMON")
         assert (len(before), oracle_processes(n1)) == (2, before)
 
-        assert has_message(run_module(cluster, "upgrade", "db"), "cli_module.plan_replace")
+        assert has_message(run_module(cluster, "module", "upgrade", "db"), "cli_module.plan_replace")
         cluster.wait_running("db", "n1", WAIT_SECONDS)
         statements = n1.run("cat", "/srv/oracle/statements").splitlines()
         assert statements[:3] == ["n1 startup", "n1 shutdown immediate", "n1 startup mount"]
         assert statements[-1].startswith('n1 create user "C##OCFMON" identified by "s3cret"')
-        assert "s3cret" not in json.dumps(cluster.status()) + cluster.hasys("get", "all", "-o", "yaml")
+        assert "s3cret" not in json.dumps(cluster.status()) + cluster.hasys("config", "get", "all", "-o", "yaml")
 
         (killed,) = n1.kill("ora_pmon_ORCL")
         until(lambda: n1.processes("ora_pmon_ORCL") not in ([], [killed]), WAIT_SECONDS, "the instance to restart")
@@ -164,7 +167,7 @@ def test_oracle_is_upgraded_to_the_agents_and_back(cluster: Cluster) -> None:
         cluster.wait_running("db", "n1", WAIT_SECONDS)
         cluster.settle("db")
 
-        run_module(cluster, "upgrade", "db", "--from", ORACLE_3)
+        run_module(cluster, "module", "upgrade", "db", "--from", ORACLE_3)
         cluster.wait_running("db", "n1", WAIT_SECONDS)
         assert n1.run("tail", "-n2", "/srv/oracle/statements").splitlines() == ["n1 shutdown immediate", "n1 startup"]
-        cluster.hasys("delete", "group", "db", timeout=WAIT_SECONDS)
+        cluster.hasys("config", "delete", "group", "db", timeout=WAIT_SECONDS)

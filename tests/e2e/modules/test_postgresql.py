@@ -92,10 +92,10 @@ def protected_database(
         cluster.wait_ready()
         args = [arg for setting in (f"address={VIP}/24", "cloud=", *settings(cluster)) for arg in ("--set", setting)]
         command, manifest = (
-            cluster.command("module", "install", "postgresql", "--group", "db", *args),
+            cluster.command("protect", "--module", "postgresql", "--group", "db", *args),
             lab.record.data / "made",
         )
-        first.run(*command, "--out", str(manifest), timeout=60)
+        first.run(*command, "--save-to", str(manifest), timeout=60)
         start = time.monotonic()
         print(first.run(*command, "--yes", timeout=300))
         print(f"protected after {time.monotonic() - start:.1f} s", flush=True)

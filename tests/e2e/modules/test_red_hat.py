@@ -57,7 +57,7 @@ def test_module_detects_the_layout_and_loses_no_data(play: RedHatPlay) -> None:
 def test_dnf_upgrades_a_package_with_replicated_configuration(play: RedHatPlay) -> None:
     active, standby = machines = [play.cluster.machine(name) for name in play.cluster.nodes]
     with pytest.raises(LabError, match=r"n1: .*'dnf install redis'"):
-        active.run(*play.cluster.command("module", "install", "redis", "--set", "address=10.77.0.101/24", "--yes"))
+        active.run(*play.cluster.command("protect", "--module", "redis", "--set", "address=10.77.0.101/24", "--yes"))
     for machine in machines:
         for version in "12":
             machine.run("sh", "-ec", BUILD_PACKAGE, version, timeout=PROGRESS)
@@ -81,5 +81,5 @@ def test_dnf_upgrades_a_package_with_replicated_configuration(play: RedHatPlay) 
     assert "ResourceRestarted" not in play.cluster.hasys("events", "--limit", "100")
     assert not play.strike("move").lost
     assert standby.run("cat", "/etc/httpd/conf.d/site.conf") == "# 2\n"
-    print(play.cluster.hasys("diff", "website", timeout=PROGRESS))
-    print(play.cluster.hasys("drill", "website", timeout=PROGRESS))
+    print(play.cluster.hasys("doctor", "diff", "website", timeout=PROGRESS))
+    print(play.cluster.hasys("doctor", "drill", "website", timeout=PROGRESS))

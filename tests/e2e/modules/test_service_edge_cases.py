@@ -110,7 +110,7 @@ def test_redis_works_with_a_custom_port_a_password_and_few_connections() -> None
 
 def test_redis_without_a_ping_command_is_healthy_and_its_rewritten_configuration_survives_a_power_loss() -> None:
     with protected_service("redis", "echo 'rename-command PING \"\"' >>/etc/redis/redis.conf") as runner:
-        runner.cluster.hasys("try", "redis-answers")
+        runner.cluster.hasys("doctor", "monitor", "redis-answers")
         first = runner.cluster.machine(runner.active)
         assert first.run("sh", "-c", "redis-cli config set maxclients 77; redis-cli config rewrite") == "OK\nOK\n"
         assert runner.strike("power").lost == 0

@@ -37,7 +37,7 @@ def test_three_commands_protect_a_service_on_two_servers_within_five_minutes(nam
         members = [f"--node={item.name}={item.address()},{item.address(1)}" for item in (n1, n2)]
         [(_, join_command)] = JOIN_COMMAND_PATTERN.findall(hasys(n1, "init", "--cluster", "shop", *members))
         hasys(n2, *join_command.split())
-        hasys(n1, "module", "install", name, "--set", f"address={ADDRESS}/24", "--set", "cloud=", "--yes")
+        hasys(n1, "protect", "--module", name, "--set", f"address={ADDRESS}/24", "--set", "cloud=", "--yes")
         elapsed = time.monotonic() - start
         print(f"{name}: protected after {elapsed:.0f} s", flush=True)
 

@@ -65,7 +65,7 @@ class Services:
         lab.sync_disks()
         cluster.wait_ready(60)
         cluster.apply(replicated_directory.manifest(exclude=["local"]) + UNIT_MANIFEST)
-        options = ("--address", f"{DATABASE_VIP}/24", "--out", str(lab.record.data / "db.yaml"), "--apply")
+        options = ("--address", f"{DATABASE_VIP}/24", "--save-to", str(lab.record.data / "db.yaml"), "--apply")
         first.run("env", f"HOME={first.disk}", *cluster.command("new", "postgresql", *options), timeout=120)
         (passwords := lab.record.data / "pgpass").touch(mode=0o600)
         passwords.write_bytes((first.disk / ".pgpass").read_bytes())

@@ -40,7 +40,7 @@ def test_inventory_and_logs_are_available_for_every_member(cluster: Cluster) -> 
         addresses = [address for interface in inventory["interfaces"] for address in interface["addresses"]]
         assert any(address.startswith("10.77.0.") for address in addresses)
         assert inventory["paths"] == [{"path": "/bin/sh", "kind": "file", "executable": True}]
-        assert "store | " in cluster.hasys("logs", name, "-n", "5000")
+        assert "store | " in cluster.hasys("node", "logs", name, "-n", "5000")
 
 
 def test_monitor_can_be_tried_before_apply_and_all_network_paths_are_healthy(cluster: Cluster) -> None:
@@ -48,14 +48,14 @@ def test_monitor_can_be_tried_before_apply_and_all_network_paths_are_healthy(clu
         "apiVersion": "hasys/v1", "kind": "Monitor", "metadata": {"name": "api", "group": "web"},
         "spec": {"tcp": {"host": "10.77.0.1", "port": 7411}, "on": "All"},
     }  # fmt: skip
-    results = json.loads(cluster.hasys("try", "-f", "-", "-o", "json", feed=json.dumps(monitor)))
+    results = json.loads(cluster.hasys("doctor", "monitor", "-f", "-", "-o", "json", feed=json.dumps(monitor)))
     assert [(result["node"], result["trouble"]) for result in results] == [("n1", ""), ("n2", "")]
-    assert {path["state"] for path in json.loads(cluster.hasys("networks", "-o", "json"))} == {"Well"}
+    assert {path["state"] for path in json.loads(cluster.hasys("doctor", "networks", "-o", "json"))} == {"Well"}
 
 
 def test_support_bundle_covers_every_member(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "help.tar.gz"
-    cluster.hasys("support", str(file), timeout=60)
+    cluster.hasys("doctor", "support", str(file), timeout=60)
     with tarfile.open(file) as archive:
         names = set(archive.getnames())
     assert {f"help/{name}/log.txt" for name in cluster.members} <= names
@@ -71,7 +71,7 @@ def test_scheduled_switchover_and_timed_pause_take_effect_on_time(cluster: Clust
     cluster.hasys("cancel", operation_id)
     soon = datetime.now(UTC) + timedelta(seconds=4)
     cluster.hasys("switchover", "web", "--at", soon.isoformat(timespec="seconds"))
-    cluster.hasys("pause", "web", "--for", "3s")
+    cluster.hasys("maintenance", "on", "--failover-only", "web", "--for", "3s")
     other = next(name for name in ("n1", "n2") if name != active)
     cluster.wait_running("web", other)
     cluster.wait(lambda status: not status["groups"][0]["paused"], 10, "the pause to end")

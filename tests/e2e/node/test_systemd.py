@@ -254,9 +254,9 @@ def test_rolling_run_stops_at_a_failure_and_continues(scenario: Scenario) -> Non
     (broken := scenario.env.machine("w").root / "run/broken").touch()
     command = ("sh", "-c", f"test ! -e /run/broken && hostname >>{log}")
     with pytest.raises(CommandFailed, match=pattern("rolling.command_failed", node="w", status=1)):
-        cluster.hasys("rolling", "--no-reboot", "--", *command, timeout=120)
+        cluster.hasys("cluster", "patch", "--no-reboot", "--", *command, timeout=120)
     broken.unlink()
-    assert has_message(cluster.hasys("rolling", "--continue", timeout=120), "cli_rolling.finished")
+    assert has_message(cluster.hasys("cluster", "patch", "--continue", timeout=120), "cli_rolling.finished")
     assert log.read_text().split() == [scenario.standby, "w", scenario.active]
     assert scenario.env.settle() == scenario.standby
 
@@ -370,7 +370,7 @@ def test_c10_each_service_fault_has_its_own_action(scenario: Scenario) -> None:
     unit.systemctl("kill", "--signal=SIGKILL")
     scenario.env.cluster.wait_running(GROUP, active=scenario.standby)
     scenario.wait_for_event("MoveStarted", english("check.unit_crashed", unit="beside.service", result="signal"))
-    scenario.env.cluster.hasys("delete", "monitor", "beside", "-g", GROUP)
+    scenario.env.cluster.hasys("config", "delete", "monitor", "beside", "-g", GROUP)
 
 
 class ExternalUnit:

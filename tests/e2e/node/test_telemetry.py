@@ -31,7 +31,7 @@ def scrape_metrics(cluster: Cluster, node: str) -> dict[tuple[str, ...], float]:
 
 def timeline_of(cluster: Cluster, group: str, kind: str) -> dict[str, Any]:
     """Return the timeline of the group's only change of this kind."""
-    rows = json.loads(cluster.hasys("history", group, "-o", "json"))
+    rows = json.loads(cluster.hasys("events", "--history", group, "-o", "json"))
     (timeline,) = [row["timeline"] for row in rows if row.get("timeline", {}).get("what") == kind]
     assert isinstance(timeline, dict)
     return timeline

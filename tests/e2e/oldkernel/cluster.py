@@ -96,7 +96,7 @@ class OldCluster(VmEnv):
     def _configure_members(self, directory: Path) -> None:
         run(
             *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--heartbeat-interval", "5s",
-            "--heartbeat-misses", "4", "--out", str(directory), "--node", f"n1={NET}.1", "--node", f"n2={NET}.2",
+            "--heartbeat-misses", "4", "--save-to", str(directory), "--node", f"n1={NET}.1", "--node", f"n2={NET}.2",
             "--witness", f"w={HOST}", timeout=TIMEOUT,
         )  # fmt: skip
         for path in directory.glob("*/node.yaml"):

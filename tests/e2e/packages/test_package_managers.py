@@ -135,7 +135,7 @@ def life_cycles(debs: Sequence[Path]) -> Iterator[Mapping[str, Future[None]]]:
     with lab_or_skip() as lab, ThreadPoolExecutor(len(SYSTEMS)) as pool:
         settings, barrier, started = lab.record.data / "shop", threading.Barrier(len(SYSTEMS)), {}
         nodes = [f"--node=m{host}=192.0.2.{10 + host}" for host in range(1, len(SYSTEMS) + 1)]
-        run(*hasys_command(), "init", "--cluster=shop", "--profile=wan", f"--out={settings}", *nodes)
+        run(*hasys_command(), "init", "--cluster=shop", "--profile=wan", f"--save-to={settings}", *nodes)
         for host, name in enumerate(SYSTEMS, 1):
             manager, _, suite = name.rpartition("-")
             needed = debs if suite == "bullseye" else debs[:1]

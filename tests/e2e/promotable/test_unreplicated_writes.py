@@ -38,7 +38,7 @@ def leave_n1_alone(service: PromotableService) -> None:
 def assert_quarantined(service: PromotableService, node: str) -> None:
     service.until(lambda: "DataQuarantined" in service.cluster.hasys("events", "-o", "json"), "the quarantine")
     config = str(service.cluster.folder / node / "node.yaml")
-    (entry,) = json.loads(run_on(service, node, "quarantine", "list", "-o", "json", "--config", config))
+    (entry,) = json.loads(run_on(service, node, "data", "quarantine", "list", "-o", "json", "--config", config))
     assert service.cluster.machine(node).run("grep", "-rl", UNREPLICATED, entry["location"])
 
 
@@ -49,12 +49,12 @@ def test_redis_is_drained_only_without_lag_and_keeps_its_writes_after_a_recovery
         assert service.wait_settled() == "n1"
         cut_off_redis_replica(service, "n1")
         with pytest.raises(CommandFailed, match=pattern("promotable.behind_primary", node="n1")):
-            cluster.hasys("drain", "n1", "--yes", timeout=TIMEOUT_SECONDS)
+            cluster.hasys("maintenance", "on", "--evacuate", "n1", "--yes", timeout=TIMEOUT_SECONDS)
         assert service.is_promoted("n1")
         # SYNC stays denied: a replica whose PSYNC has just failed would use it, and never learn the primary's offset.
         cluster.machine("n1").run("redis-cli", "acl", "setuser", "default", "+psync")
         cluster.wait_running(service.group, "n2", TIMEOUT_SECONDS)
-        cluster.hasys("undrain", "n1")
+        cluster.hasys("maintenance", "off", "--evacuate", "n1")
         assert not service.find_lost_writes(service.wait_settled())
 
         cut_off_redis_replica(service, "n2")
@@ -145,7 +145,7 @@ def test_drain_returns_to_its_node_if_replication_fails_after_the_check(
         assert service.wait_settled() == "n1"
         n1.run("touch", "/run/armed")
         with pytest.raises(CommandFailed, match=pattern("placement.drain_no_target")):
-            cluster.hasys("drain", "n1", "--yes", timeout=TIMEOUT_SECONDS)
+            cluster.hasys("maintenance", "on", "--evacuate", "n1", "--yes", timeout=TIMEOUT_SECONDS)
         cluster.wait_running(service.group, "n1", TIMEOUT_SECONDS)
         service.wait_for_writes()
         n1.run("nft", "delete", "table", "ip", "cut")
@@ -182,8 +182,8 @@ def test_mariadb_is_drained_and_keeps_its_commits_after_an_accepted_loss() -> No
         cluster, lab = service.cluster, service.lab
         cluster.apply(service.manifest())
         assert service.wait_settled() == "n1"
-        cluster.hasys("drain", "n1", "--yes", timeout=TIMEOUT_SECONDS)
-        cluster.hasys("undrain", "n1")
+        cluster.hasys("maintenance", "on", "--evacuate", "n1", "--yes", timeout=TIMEOUT_SECONDS)
+        cluster.hasys("maintenance", "off", "--evacuate", "n1")
         assert service.wait_settled() == "n2"
         assert not service.find_lost_writes("n2")
 

@@ -70,7 +70,7 @@ def run_drops(times: int, profile: str, duration: float) -> int:
                 f" {outage.longest * 1000:4.0f} ms{warning}"
             )
             if warning:
-                print_line("\n".join(cluster.hasys("history", GROUP).splitlines()[-12:]))
+                print_line("\n".join(cluster.hasys("events", "--history", GROUP).splitlines()[-12:]))
         watch.assert_never_two()
     print_line(
         f"{len(outages)} drops: median {statistics.median(outages) * 1000:.0f} ms, {late} later than status said"

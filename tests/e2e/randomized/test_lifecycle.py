@@ -96,7 +96,7 @@ def test_promotable_resource_survives_a_disaster_and_the_move_back() -> None:
 def test_site_move_does_not_promote_an_instance_that_lags() -> None:
     with running_world(TOPOLOGIES["dr-site"], ["promotable"], print) as world:
         steps.restore(world, Random(1))
-        remote, move = world.cluster.machine(DR_NODE), ("site", "move", DR_SITE, "--yes")
+        remote, move = world.cluster.machine(DR_NODE), ("cluster", "site", "move", DR_SITE, "--yes")
         # The link stays down with a wrong password, which the resource agent's monitor action does not notice.
         remote.run("redis-cli", feed="config set masterauth wrong\nclient kill type master\n")
         steps.observe(world)

@@ -41,4 +41,4 @@ def test_configuration_that_was_changed_on_the_active_is_served_after_a_switchov
     module_test.cluster.machine(module_test.active).run("sh", "-c", f"echo '{site}' >/etc/nginx/conf.d/own.conf")
     module_test.cluster.hasys("switchover", module.name, timeout=PROGRESS)
     assert lab.client.run("curl", "-sf", "http://10.77.0.100:8080/") == "edited"
-    module_test.cluster.hasys("try", "website-answers")
+    module_test.cluster.hasys("doctor", "monitor", "website-answers")

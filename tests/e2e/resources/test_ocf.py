@@ -113,7 +113,7 @@ def test_nginx_is_adopted_restarted_probed_drilled_and_fenced(cluster: Cluster) 
     assert n1.run("cat", "/run/nginx.pid") != pid
     assert fetch_page(cluster, timeout=20) == "n1"
 
-    cluster.hasys("drill", "web", timeout=120)
+    cluster.hasys("doctor", "drill", "web", timeout=120)
     cluster.lab.partition(["n1"], ["n2", "w"])
     until(lambda: fetch_page(cluster) == "n2", 60, "nginx to answer from the other node")
     assert "nginx" not in n1.run("ps", "-eo", "stat,comm").replace("Z    nginx", "")
@@ -214,7 +214,7 @@ def test_farm_runs_the_agent_on_every_node_until_it_is_deleted(cluster: Cluster)
         return sum("Dummy-web_app" in machine.run("find", "/run", "-maxdepth", "2") for machine in machines)
 
     until(lambda: count_running() == 2, 60, "both instances")
-    cluster.hasys("delete", "group", "web", timeout=120)
+    cluster.hasys("config", "delete", "group", "web", timeout=120)
     assert count_running() == 0
 
 

@@ -43,7 +43,7 @@ def test_group_follows_the_healthy_instances_of_a_clone() -> None:
         cluster.wait_ready()
         for node in cluster.nodes:
             lab.machines[node].run("mkdir", "/run/proxy")
-        cluster.apply(cluster.hasys("import", "-", "--strict", feed=CONFIGURATION))
+        cluster.apply(cluster.hasys("config", "import", "-", "--strict", feed=CONFIGURATION))
         cluster.wait_redundant("web", 60)
         cluster.hasys("restart", "proxy", timeout=90)
         first = cluster.wait_redundant("web", 60)

@@ -144,5 +144,5 @@ def test_precondition_of_the_guide_refuses_a_replica_whose_link_is_broken(redis:
 @pytest.mark.deep
 def test_deletion_stops_every_instance(redis: PromotableService) -> None:
     redis.wait_settled()
-    redis.cluster.hasys("delete", "group", redis.group, timeout=TIMEOUT_SECONDS)
+    redis.cluster.hasys("config", "delete", "group", redis.group, timeout=TIMEOUT_SECONDS)
     redis.until(lambda: not redis.pids("n1") and not redis.pids("n2"), "both instances to stop")

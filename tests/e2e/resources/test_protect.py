@@ -160,7 +160,7 @@ def test_deleting_the_group_removes_the_drop_in_from_every_node(notes: Notes) ->
     for node in ("n1", "n2"):
         notes.shell(node, f"test -e {DROP_IN}")
 
-    notes.cluster.hasys("delete", "group", "notes", timeout=WAIT_SECONDS)
+    notes.cluster.hasys("config", "delete", "group", "notes", timeout=WAIT_SECONDS)
 
     restored = ["disabled", "inactive", "always"]
     until(lambda: notes.state("n1") == notes.state("n2") == restored, WAIT_SECONDS, "systemd to restart the unit again")

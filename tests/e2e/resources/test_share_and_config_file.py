@@ -75,7 +75,11 @@ def test_samba_share_and_config_file_follow_group(tmp_path: Path) -> None:
             read_share(lab.machines[second].address())
 
         lab.machines[first].run("sh", "-c", "echo 'port = 2' > /srv/etc/app.conf")
-        until(lambda: "port = 2" in cluster.hasys("get", "configfile", "-o", "yaml"), 10, "the edit to be shared")
+        until(
+            lambda: "port = 2" in cluster.hasys("config", "get", "configfile", "-o", "yaml"),
+            10,
+            "the edit to be shared",
+        )
         lab.power_off(first)
         cluster.wait_running(GROUP, second)
         assert second in read_share(ADDRESS)

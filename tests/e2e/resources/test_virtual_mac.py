@@ -41,7 +41,7 @@ def started() -> Iterator[Cluster]:
 def cluster(started: Cluster) -> Iterator[Cluster]:
     yield started
     started.restore()
-    started.hasys("delete", "group", "web")
+    started.hasys("config", "delete", "group", "web")
     started.wait_now(lambda status: not status["groups"], 30, "the group to be deleted")
     for address in MACS:
         started.lab.client.run("ip", "neighbor", "flush", "to", address, "nud", "all")

@@ -133,7 +133,7 @@ def test_b3_lost_active_is_replaced_within_bound_that_includes_unmount_time(env:
 
 @proves("B11")
 def test_b11_command_runs_on_node_and_is_recorded_in_history(env: DiskCluster) -> None:
-    assert env.cluster.hasys("run", "n2", "--", "sh", "-c", "hostname; id -un") == "n2\nroot\n"
+    assert env.cluster.hasys("node", "exec", "n2", "--", "sh", "-c", "hostname; id -un") == "n2\nroot\n"
     with pytest.raises(
         CommandFailed,
         match=pattern(
@@ -143,8 +143,8 @@ def test_b11_command_runs_on_node_and_is_recorded_in_history(env: DiskCluster) -
             message=english("application.exit_status", status=7),
         ),
     ):
-        env.cluster.hasys("run", "n1", "--", "sh", "-c", "exit 7")
-    history = env.cluster.hasys("history")
+        env.cluster.hasys("node", "exec", "n1", "--", "sh", "-c", "exit 7")
+    history = env.cluster.hasys("events", "--history")
     assert has_message(
         history,
         "placement.command_result",

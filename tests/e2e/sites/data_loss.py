@@ -1,4 +1,4 @@
-"""Recognize the data loss that ``hasys site recover`` announces."""
+"""Recognize the data loss that ``hasys cluster site recover`` announces."""
 
 import re
 

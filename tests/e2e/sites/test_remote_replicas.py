@@ -70,7 +70,7 @@ def test_a25_site_recovered_by_mistake_yields_and_resumes_replication(lab: Lab) 
         60,
         "n2 to refuse the rival",
     )
-    cluster.hasys("site", "yield", "busan", "--yes", timeout=240)
+    cluster.hasys("cluster", "site", "yield", "busan", "--yes", timeout=240)
     assert [backup for node in ("n1", "n2") for backup in stage.replica_path(node).rglob("kept-*")] == []
     stage.start_client()
     until(lambda: stage.replica_states().get("dr1") == "Following", 120, "the copy at dr1 to follow")
@@ -86,7 +86,7 @@ def test_a25_site_recovered_by_mistake_yields_and_resumes_replication(lab: Lab) 
 def test_a25_drill_at_remote_site_starts_from_last_consistent_state(lab: Lab) -> None:
     stage = start_replicated_group(lab)
     stage.start_client()
-    report = json.loads(stage.cluster.hasys("drill", "shop", "--on", "dr1", "-o", "json", timeout=180))
+    report = json.loads(stage.cluster.hasys("doctor", "drill", "shop", "--node", "dr1", "-o", "json", timeout=180))
     assert report["proven"], report
     assert 0 < report["dataAge"] < 120
     assert {step["outcome"] for step in report["steps"]} == {"Ok"}
@@ -104,10 +104,10 @@ def test_a25_switchover_to_remote_site_loses_no_data(lab: Lab) -> None:
 def test_a25_site_switchover_and_switchback_keep_directory_data(lab: Lab) -> None:
     stage = start_replicated_group(lab)
     stage.start_client()
-    stage.cluster.hasys("site", "move", "busan", "--yes", timeout=240)
+    stage.cluster.hasys("cluster", "site", "move", "busan", "--yes", timeout=240)
     assert runs(stage.cluster.status(), "shop", "dr1")
     assert stage.missing("dr1") == set()
     until(lambda: stage.replica_states().get("n1") == "Following", 90, "the first site to follow")
-    stage.cluster.hasys("site", "move", "n1", "--yes", timeout=240)
+    stage.cluster.hasys("cluster", "site", "move", "n1", "--yes", timeout=240)
     assert runs(stage.cluster.status(), "shop", "n1")
     assert stage.missing("n1") == set()

@@ -131,12 +131,20 @@ def test_rebooted_site_takes_over_from_destroyed_site_and_removes_its_members(la
     unrestricted_address = address_manifest(f"{VIP}/24", "shop-ip", "shop")
     cluster.apply(group_manifest("shop", {"dr1": 0}) + unrestricted_address)
     for name in PRIMARY_SITE_MEMBERS:
-        cluster.hasys("member", "remove", name)
+        cluster.hasys("node", "remove", name)
     cluster.wait(lambda s: is_ready(s) and runs(s, "shop", "dr1"), 30, "dr1 to be the whole cluster")
 
 
 def _recover_args(cluster: Cluster) -> tuple[str, ...]:
-    return ("site", "recover", "--config", str(cluster.folder / "dr1/node.yaml"), "--yes", "--others-are-off")
+    return (
+        "cluster",
+        "site",
+        "recover",
+        "--config",
+        str(cluster.folder / "dr1/node.yaml"),
+        "--yes",
+        "--others-are-off",
+    )
 
 
 @pytest.mark.usefixtures("two_may_run")
@@ -150,7 +158,7 @@ def test_writes_of_two_sites_in_same_epoch_are_not_mixed_and_loser_is_quarantine
     write_node_name(cluster, "n2", f"{PATH}/both")
     lab.heal()
     cluster.wait(lambda status: status["cluster"]["rival"], 30, "the sites to meet")
-    cluster.hasys("site", "yield", "n1", "--yes", timeout=240)
+    cluster.hasys("cluster", "site", "yield", "n1", "--yes", timeout=240)
     following = {"dr1": "Writing", "n1": "Following", "n2": "Following"}
     until(lambda: stage.replica_states() == following, 120, "home to follow")
     for name in ("n1", "n2"):

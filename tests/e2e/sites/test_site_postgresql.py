@@ -24,7 +24,7 @@ pytestmark = [
 
 
 def replica_states(cluster: Cluster) -> dict[str, str]:
-    server = json.loads(cluster.hasys("get", "postgresql", "db-server", "-o", "json"))
+    server = json.loads(cluster.hasys("config", "get", "postgresql", "db-server", "-o", "json"))
     return {node: replica["state"] for node, replica in server["status"].get("copies", {}).items()}
 
 
@@ -46,7 +46,7 @@ def test_postgresql_survives_site_switchovers_and_recovery_reports_its_data_loss
         database.install(cluster.machine(name), starts=name == "n1")
     cluster.wait_ready(90)
     n1, manifest = cluster.machine("n1"), lab.record.data / "db.yaml"
-    new = cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
+    new = cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(manifest))
     n1.run("env", f"HOME={n1.disk}", *new)
     cluster.apply(manifest.read_text())
     cluster.wait_redundant("db", timeout=90)
@@ -54,13 +54,13 @@ def test_postgresql_survives_site_switchovers_and_recovery_reports_its_data_loss
     rows = database.Writer(lab, VIP, n1.disk / ".pgpass")
     assert_all_rows_are_served(rows)
 
-    cluster.hasys("site", "move", "busan", "--yes", timeout=120)
+    cluster.hasys("cluster", "site", "move", "busan", "--yes", timeout=120)
     assert cluster.group("db")["active"] == "dr1"
     assert_all_rows_are_served(rows)
 
     wait_for_replicas(cluster, "Primary", "Following", "Following")  # Both standbys are now at the remote site.
     cluster.wait_ready(60)
-    cluster.hasys("site", "move", "n1", "--yes", timeout=120)
+    cluster.hasys("cluster", "site", "move", "n1", "--yes", timeout=120)
     assert cluster.group("db")["active"] in ("n1", "n2")
     assert_all_rows_are_served(rows)
 
@@ -79,7 +79,15 @@ def test_postgresql_survives_site_switchovers_and_recovery_reports_its_data_loss
         if name != standby:
             lab.power_off(name)
     disaster = time.time()
-    recover = ("site", "recover", "--config", str(cluster.folder / "dr1/node.yaml"), "--yes", "--others-are-off")
+    recover = (
+        "cluster",
+        "site",
+        "recover",
+        "--config",
+        str(cluster.folder / "dr1/node.yaml"),
+        "--yes",
+        "--others-are-off",
+    )
     output = cluster.on_node("dr1", *recover).stderr
     announced = re.search(data_loss_pattern("db"), output)
     assert announced, output

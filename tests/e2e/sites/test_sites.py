@@ -100,7 +100,7 @@ def test_a25_rebooted_primary_site_waits_for_confirmation_while_link_is_cut(lab:
         lambda s: s["cluster"]["quorum"] and group_of(s, GROUP)["reason"] == expected_reason, 60, "the group to wait"
     )
     assert watch.holders(VIP) == []
-    assert has_message(cluster.hasys("site", "confirm", "--yes"), "cli_site.confirmed", names="dr1")
+    assert has_message(cluster.hasys("cluster", "site", "confirm", "--yes"), "cli_site.confirmed", names="dr1")
     until(lambda: watch.holders(VIP) == ["n1"], 30, "n1 to hold the address")
 
 
@@ -119,9 +119,9 @@ def test_a25_two_serving_sites_continue_until_operator_makes_one_yield(
     lab.heal()
     status = cluster.wait(lambda s: s["cluster"]["rival"] == "dr1", 30, "the sites to meet")
     assert runs(status, GROUP, "n1")
-    refusal = cluster.on_node("n1", "site", "confirm", "--yes").stderr
+    refusal = cluster.on_node("n1", "cluster", "site", "confirm", "--yes").stderr
     assert has_message(refusal, "competing_site.serving", node="dr1"), refusal
-    cluster.hasys("site", "yield", yielding_site, "--yes", timeout=180)
+    cluster.hasys("cluster", "site", "yield", yielding_site, "--yes", timeout=180)
     status = cluster.wait(
         lambda s: is_ready(s) and runs(s, GROUP, active) and s["cluster"]["voters"] == voters, 90, "one cluster"
     )
@@ -170,7 +170,7 @@ def test_a25_site_switchover_is_rolled_back_when_group_does_not_stop_in_time(lab
             "site_switchover.rolled_back", reason=english("site_blocker.not_stopped", group="web", node="n1")
         ),
     ):
-        cluster.hasys("site", "move", "busan", "--yes", "--stop-time", "2s", timeout=60.0)
+        cluster.hasys("cluster", "site", "move", "busan", "--yes", "--stop-time", "2s", timeout=60.0)
     cluster.wait(lambda s: not runs(s, GROUP, "n1"), 30, "the group to stop")
     cluster.wait(lambda s: runs(s, GROUP, "n1"), 60, "the group to run on n1 again")
 
@@ -201,7 +201,7 @@ def test_a25_site_switchover_waits_for_a_stop_that_makes_progress(lab: Lab) -> N
     database = {"apiVersion": "hasys/v1", "kind": "Database", "metadata": {"name": "db", "group": "slow"}, "spec": spec}
     cluster.apply(f"{group_manifest('slow', {'n1': 100, 'dr1': 0})}\n---\n{json.dumps(database)}")
     cluster.wait_running("slow", "n1")
-    cluster.hasys("site", "move", "busan", "--yes", timeout=260.0)
+    cluster.hasys("cluster", "site", "move", "busan", "--yes", timeout=260.0)
     assert (directory / "flushed").exists()
     cluster.wait(lambda s: runs(s, GROUP, "dr1") and runs(s, "slow", "dr1"), 30, "both groups to run on dr1")
 
@@ -212,7 +212,7 @@ def test_a25_primary_site_is_recovered_when_target_is_lost_during_switchover(lab
     watch = lab.watch([VIP, REMOTE_VIP], cluster.nodes)
     until(lambda: watch.holders(VIP) == ["n1"], 10, "n1 to hold the address")
     since = time.monotonic()
-    move_process = lab.client.spawn(*cluster.command("site", "move", "busan", "--yes"))
+    move_process = lab.client.spawn(*cluster.command("cluster", "site", "move", "busan", "--yes"))
     log = lab.machines["dr1"].log
     takeover = english("store_process.taking_over", node="dr1").encode()
     until(lambda: takeover in log.read_bytes(), 60, "dr1 to begin the takeover")

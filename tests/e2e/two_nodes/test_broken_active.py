@@ -101,10 +101,14 @@ def test_full_disk_of_a_witness_is_reported_and_costs_no_majority() -> None:
             cluster.wait(
                 lambda s: any(has_message(n["message"], "disk_space.low") for n in s["nodes"]), 30, "a warning"
             )
-            until(lambda: "DiskSpaceLow" in cluster.hasys("get", "events", "-o", "json"), 30, "an event")
+            until(lambda: "DiskSpaceLow" in cluster.hasys("config", "get", "events", "-o", "json"), 30, "an event")
             lab.power_off(active)
             web.client.wait_answer(FAILOVER_SECONDS)
-        until(lambda: "ProblemResolved" in cluster.hasys("get", "events", "-o", "json"), 30, "the end of the warning")
+        until(
+            lambda: "ProblemResolved" in cluster.hasys("config", "get", "events", "-o", "json"),
+            30,
+            "the end of the warning",
+        )
 
 
 @pytest.mark.parametrize("is_active", [False, True], ids=["standby", "active"])
@@ -133,7 +137,7 @@ class TestDirectory:
             cluster.wait(
                 lambda s: any(has_message(n["message"], "disk_space.low") for n in s["nodes"]), 30, "a warning"
             )
-            until(lambda: "DiskSpaceLow" in cluster.hasys("get", "events", "-o", "json"), 30, "an event")
+            until(lambda: "DiskSpaceLow" in cluster.hasys("config", "get", "events", "-o", "json"), 30, "an event")
             disks.fill(machine, disks.SYSTEM)
             pair.lab.power_off(standby)
             pair.wait_for_answers()

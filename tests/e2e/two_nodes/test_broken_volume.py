@@ -59,7 +59,7 @@ def start_service(cluster: Cluster) -> tuple[FakeDrbd, FakeDrbd, Instrument]:
 
 def wait_in_sync(cluster: Cluster, policy: str, standby: str) -> None:
     def find_partner() -> str:
-        status = json.loads(cluster.hasys("get", "group", GROUP, "-o", "json"))["status"]
+        status = json.loads(cluster.hasys("config", "get", "group", GROUP, "-o", "json"))["status"]
         return str(status.get("copies", {}).get("data", {}).get("partner", ""))
 
     until(lambda: find_partner() == standby, WAIT_SECONDS, f"{standby} to be in sync")

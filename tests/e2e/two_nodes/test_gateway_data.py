@@ -312,7 +312,7 @@ def test_split_brain_is_quarantined_and_reported(
         assert not written[winner][index] & missing
         assert not written[loser][index] & service.stored(loser), "the replica has the data of the winner alone"
         assert count_events(pair, service, "WritesDiverged") > before[index]
-    cluster.hasys("directory", "compare", "data", timeout=WAIT_SECONDS)  # Fails on a difference.
+    cluster.hasys("data", "verify", "data", timeout=WAIT_SECONDS)  # Fails on a difference.
     for phrase in ["주 사본과 갈라졌습니다", *([] if rebooted else ["두 노드에서 동시에 실행되었습니다"])]:
         wait_for_mail(mails, phrase)
 

@@ -30,7 +30,7 @@ class Site:
     out: Path
 
     def init(self, *options: str) -> CommandResult:
-        return run_hasys(self.n1, ("init", "--cluster", "shop", *NODES, "--out", str(self.out), *options))
+        return run_hasys(self.n1, ("init", "--cluster", "shop", *NODES, "--save-to", str(self.out), *options))
 
     def doctor(self) -> dict[str, str]:
         result = run_hasys(self.n1, ("doctor", "--config", str(self.out / "n1"), "-o", "json"))
@@ -97,7 +97,7 @@ def test_wrong_router_address_is_refused(site: Site, router: str, code: str) -> 
 
 
 def test_machine_that_is_no_member_sends_nothing(site: Site) -> None:
-    argv = ("init", "--cluster", "shop", *NODES, "--out", str(site.out), *GATEWAY_OPTIONS)
+    argv = ("init", "--cluster", "shop", *NODES, "--save-to", str(site.out), *GATEWAY_OPTIONS)
     result = run_hasys(site.router.machine, argv)
     assert result.status == 0
     assert has_message(result.err, "router.not_on_member")
@@ -105,7 +105,7 @@ def test_machine_that_is_no_member_sends_nothing(site: Site) -> None:
 
 @pytest.mark.deep
 def test_prompt_recommends_gateway_and_falls_back_to_safe_if_conditions_are_denied(site: Site) -> None:
-    argv = ["init", *NODES, "--profile", "fast", "--out", str(site.out), "--no-start"]
+    argv = ["init", *NODES, "--profile", "fast", "--save-to", str(site.out), "--no-start"]
     with Terminal(argv, os.environ, site.out.parent, site.n1.command()) as terminal:
         for prompt, answer in (
             ("Cluster name", ""), ("[gateway]", ""), (f"[{ROUTER}]", ""), ("conditions met", "n"),

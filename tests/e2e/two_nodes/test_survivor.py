@@ -36,7 +36,7 @@ def recover(pair: Pair, node: str, *options: str) -> None:
 
 
 def list_quarantined_groups(pair: Pair, node: str) -> set[str]:
-    listing = pair.check(node, "quarantine", "list", "--config", str(pair.home(node) / node / "node.yaml"))
+    listing = pair.check(node, "data", "quarantine", "list", "--config", str(pair.home(node) / node / "node.yaml"))
     return {group for group in pair.groups if re.search(rf"\b{group}\b", listing)}
 
 
@@ -277,7 +277,7 @@ def test_survivor_gains_a_directory_and_a_witness() -> None:
         pair.lab.power_off("n1")
         recover(pair, "n2")
         create_directory_group(pair, "n2")
-        files = ("--ca", str(pair.home("n2") / "ca"), "--out", str(pair.home("n2")))
+        files = ("--ca", str(pair.home("n2") / "ca"), "--save-to", str(pair.home("n2")))
         pair.check("n2", "member", "add", "w", "--role", "Witness", "--address", "10.77.0.3,10.78.0.3", *files)
         pair.lab.machine("w", 3, (*hasys_command(), "witness", "run", "--config", f"{pair.home('n2')}/w/node.yaml"))
         pair.wait(lambda: pair.status("n2")["cluster"].get("policyChange") == "", "the witness to be added")

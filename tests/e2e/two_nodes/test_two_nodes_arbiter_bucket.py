@@ -43,7 +43,13 @@ def test_reboot_of_the_server_moves_nothing_and_power_loss_loses_no_write(tmp_pa
 
     with directory_workload("arbiter", *options, before_start=start_server) as stage:
         cluster, lab = stage.cluster, stage.cluster.lab
-        for command in (("status", "-o", "wide"), ("what-if",)):
+        for command in (
+            ("status", "-o", "wide"),
+            (
+                "doctor",
+                "what-if",
+            ),
+        ):
             assert has_message(" ".join(cluster.hasys(*command).split()), "arbiter_assumption.s3")
         lab.power_off("s3")
         cluster.wait(lambda status: count_arbiter_errors(status) == 2, TIMEOUT, "both nodes to report the arbiter")

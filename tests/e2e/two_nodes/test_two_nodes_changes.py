@@ -28,7 +28,7 @@ def test_witness_comes_and_goes_without_interruption_and_each_policy_then_holds(
     env.fail_over("n1", to="n2")
 
     with env.uninterrupted("remove the witness"):
-        env.cluster.hasys("member", "remove", "w")
+        env.cluster.hasys("node", "remove", "w")
     assert env.cluster.status()["cluster"]["policy"] == "safe"
     lab.power_off("n1")
     env.wait_for_writes()  # n2 owns the replica records again, although it became the primary under a majority.
@@ -50,15 +50,15 @@ def test_policy_and_arbiter_change_without_interruption_and_each_then_fails_over
         options = ("--policy", "arbiter", "--arbiter", first.device["n1"])
         env = ChangingCluster(lab, *options, database=True, before_start=first.configure_nodes)
         with pytest.raises(CommandFailed, match=pattern("validation.database_with_alone_allowed")):
-            env.cluster.hasys("policy", "set", "alone-allowed", "--yes")
+            env.cluster.hasys("cluster", "policy", "set", "alone-allowed", "--yes")
         first.disconnect("n1", "n2")
         with env.uninterrupted("replace a failed arbiter"):
-            env.cluster.hasys("policy", "set", "arbiter", "--arbiter", second.device["n1"], timeout=70)
-        assert second.device["n1"] in env.cluster.hasys("policy", "show")
+            env.cluster.hasys("cluster", "policy", "set", "arbiter", "--arbiter", second.device["n1"], timeout=70)
+        assert second.device["n1"] in env.cluster.hasys("cluster", "policy", "show")
         env.fail_over("n1", to="n2")
 
         with env.uninterrupted("change from arbiter to gateway"):
-            result = env.cluster.on_node("n2", "policy", "set", "gateway", "--router", ROUTER, "--yes")
+            result = env.cluster.on_node("n2", "cluster", "policy", "set", "gateway", "--router", ROUTER, "--yes")
             assert result.returncode == 0, result.stderr
         env.fail_over("n2", to="n1")
 
@@ -86,14 +86,14 @@ def test_third_server_joins_and_forms_a_pair_with_the_second(lab: Lab) -> None:
     n3.devices[PATH] = str(n3.disk / "srv")
     n3.run("mount", "--bind", n3.devices[PATH], PATH)
     cluster.wait_ready()
-    cluster.hasys("member", "include", "n3", "shop", "--yes", timeout=90)
+    cluster.hasys("node", "include", "n3", "shop", "--yes", timeout=90)
     cluster.hasys("switchover", "shop", "--to", "n3")
     env.wait_for_writes()
     with env.uninterrupted("remove the first server"):
-        cluster.hasys("member", "remove", "n1", "--update-groups", timeout=70)
+        cluster.hasys("node", "remove", "n1", "--update-groups", timeout=70)
     lab.power_off("n1")
     with env.uninterrupted("change from safe to gateway"):
-        cluster.hasys("policy", "set", "gateway", "--router", ROUTER, "--yes", timeout=70)
+        cluster.hasys("cluster", "policy", "set", "gateway", "--router", ROUTER, "--yes", timeout=70)
     env.fail_over("n3", to="n2")  # The node.yaml of n2 does not know n3.
     env.fail_over("n2", to="n3")
 
@@ -110,15 +110,15 @@ def test_status_explains_a_waiting_change_and_undo_restores_the_policy(lab: Lab,
         env.add("w", "Witness")
         wait_for_status(english("policy_change.waiting_for_join", node="w"))
         with pytest.raises(CommandFailed, match=pattern("api.policy_change_in_progress")):
-            cluster.hasys("policy", "set", "safe")
-        assert has_message(cluster.hasys("policy", "undo"), "policy_workflow.has_policy", policy="safe")
+            cluster.hasys("cluster", "policy", "set", "safe")
+        assert has_message(cluster.hasys("cluster", "policy", "undo"), "policy_workflow.has_policy", policy="safe")
         assert [node["name"] for node in cluster.status()["nodes"]] == ["n1", "n2"]
 
         disk.disconnect("n1")
         with pytest.raises(CommandFailed, match=pattern("policy_workflow.timed_out")):
-            cluster.hasys("policy", "set", "arbiter", "--arbiter", disk.device["n1"], "--timeout", "1s")
+            cluster.hasys("cluster", "policy", "set", "arbiter", "--arbiter", disk.device["n1"], "--timeout", "1s")
         wait_for_status(disk.device["n1"] + ": ")
-        assert has_message(cluster.hasys("policy", "undo"), "policy_workflow.has_policy", policy="safe")
+        assert has_message(cluster.hasys("cluster", "policy", "undo"), "policy_workflow.has_policy", policy="safe")
     lab.power_off("n2")
     pause(7)  # Under arbiter, the group would have stopped by now.
     env.assert_nothing_lost("n1")
@@ -149,7 +149,7 @@ def test_fault_at_each_step_of_adding_and_removing_a_witness_loses_nothing(lab: 
         strike_at(stage)
     env.wait_policy("")
     env.assert_nothing_lost(env.wait_in_sync())
-    removal = lab.client.spawn(*cluster.command("member", "remove", "w"))
+    removal = lab.client.spawn(*cluster.command("node", "remove", "w"))
     for stage in ("leases", "tokens"):
         strike_at(stage)
     env.wait_policy("safe")

@@ -92,8 +92,8 @@ class GatewayPair(TwoNodeEnv):
         wait_failover_possible(self.cluster, is_possible=False)
 
     def predicted_successor(self) -> str:
-        """Return the node that runs the group after the loss of n1, according to ``hasys what-if``."""
-        [forecast] = json.loads(self.cluster.hasys("what-if", "n1", "-o", "json"))
+        """Return the node that runs the group after the loss of n1, according to ``hasys doctor what-if``."""
+        [forecast] = json.loads(self.cluster.hasys("doctor", "what-if", "n1", "-o", "json"))
         return str(forecast["groups"][0]["target"])
 
     def add_filter(self, name: str, family: str, hook: str, rule: str) -> None:

@@ -78,7 +78,7 @@ def two_node_database(*options: str, before_start: Callable[[Cluster], None] = l
             postgresql_versions.install(cluster.machine(name), starts=name == "n1")
         cluster.wait_ready()
         first = cluster.machine("n1")
-        args = ("new", "postgresql", "--address", f"{VIP}/24", "--out", str(lab.record.data / "db.yaml"), "--apply")
+        args = ("new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(lab.record.data / "db.yaml"), "--apply")
         first.run("env", f"HOME={first.disk}", *cluster.command(*args), timeout=120)
         database = Database(cluster, Writer(lab, VIP, first.disk / ".pgpass"))
         database.wait_in_sync("n1")
@@ -224,7 +224,7 @@ def test_status_stays_true_after_an_invalid_access_rule_and_a_stop() -> None:
         cluster.machine("n1").run("tee", "-a", rules, feed="nonsense\n")
         db.run_locally("n1", "select pg_reload_conf()")
         until(lambda: cluster.group("db").get("notableDifferences"), 150, "the edit to count as notable")
-        assert "pg_hba.conf" in cluster.on_node("n1", "diff", "db").stdout
+        assert "pg_hba.conf" in cluster.on_node("n1", "doctor", "diff", "db").stdout
         assert not cluster.group("db").get("differences")
 
         cluster.hasys("postgresql", "config", "show", "db")
@@ -234,5 +234,7 @@ def test_status_stays_true_after_an_invalid_access_rule_and_a_stop() -> None:
         cluster.machine("n1").run("sed", "-i", "/^nonsense$/d", rules)
         cluster.hasys("stop", "db", timeout=WAIT_SECONDS)
         complaint = english("postgresql.primary_not_responding")
-        until(lambda: complaint in cluster.hasys("get", "postgresql", "-o", "json"), 30, "the standby's report")
+        until(
+            lambda: complaint in cluster.hasys("config", "get", "postgresql", "-o", "json"), 30, "the standby's report"
+        )
         assert complaint not in cluster.hasys("postgresql", "status", "db") + cluster.hasys("status")

@@ -150,7 +150,7 @@ def test_standby_is_replaced_despite_a_mistyped_address_power_losses_and_its_ret
         pair.wait_for_clients()
         machine = pair.add_machine("new", 3)
         process, token = pair.start_replacement("n2", 3)
-        assert pair.run(machine, "join", mistyped, "--home", str(pair.home(machine))).status != 0
+        assert pair.run(machine, "join", mistyped, "--base-dir", str(pair.home(machine))).status != 0
 
         pair.join(machine, "n2", token, lambda _: pair.lab.power_off("n1"))
         pause(ISOLATION_SECONDS)

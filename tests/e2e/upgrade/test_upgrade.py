@@ -166,7 +166,7 @@ class UpgradeHarness:
                 s for s in context["servers"] if s.startswith(f"{self.lab.machines[member].address()}:")
             ]
             settings.write_text(yaml.safe_dump(context), "utf-8")
-        output = self.cluster.hasys("--context", str(settings), "get", kind, "-o", "json")
+        output = self.cluster.hasys("--context", str(settings), "config", "get", kind, "-o", "json")
         return list(json.loads(output)["items"])
 
 

@@ -100,7 +100,7 @@ def cluster_with_volume(directory: Path, env_class: type[DrbdClusterEnv] = DrbdC
         env.power_on(*NODES)
         until(lambda: ready_nodes(env) == set(NODES), READY_TIMEOUT, "two ready nodes", every=1.0)
         env.hasys(
-            "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb",
+            "data", "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb",
             "--allow-shared-network", timeout=SLOW_TIMEOUT,
         )  # fmt: skip
         yield env

@@ -55,7 +55,7 @@ class PairEnv(DrbdClusterEnv):
 
     def _configure_members(self, directory: Path) -> None:
         run(
-            *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--out", str(directory),
+            *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--save-to", str(directory),
             *(f"--node={name}={NET}.{name[-1]},{SECOND_NET}.{name[-1]}" for name in NODES), *self._prepare_policy(),
             timeout=READY_TIMEOUT,
         )  # fmt: skip
@@ -134,7 +134,7 @@ def ready_nodes(env: DrbdClusterEnv) -> set[str]:
 
 def sync_standby(env: DrbdClusterEnv) -> str:
     """Return the node other than the Active whose replica is in sync, or an empty string."""
-    replicas = json.loads(env.hasys("get", "group", "shop", "-o", "json"))["status"].get("copies", {})
+    replicas = json.loads(env.hasys("config", "get", "group", "shop", "-o", "json"))["status"].get("copies", {})
     return str(replicas.get("data", {}).get("partner", ""))
 
 

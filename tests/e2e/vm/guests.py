@@ -276,7 +276,7 @@ class VmEnv:
     def _configure_members(self, directory: Path) -> None:
         """Write the configuration of each member, as an administrator would."""
         run(
-            *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--out", str(directory),
+            *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--save-to", str(directory),
             "--node", f"n1={NET}.1", "--node", f"n2={NET}.2", "--witness", f"w={HOST}", *self._start_store(),
             timeout=READY_TIMEOUT,
         )  # fmt: skip

@@ -30,7 +30,7 @@ class GuestWorld(World):
     """A world whose commands run on the client against a single member, because they start slowly in a guest."""
 
     def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> CommandResult:
-        if argv[0] == "quarantine":
+        if argv[:2] == ("data", "quarantine"):
             return CommandResult(0, self.cluster.machine(node).run(*hasys_command(), *argv, timeout=timeout), "")
         return run_hasys(self.lab.client, ("--context", str(self._context(node)), *argv), feed, timeout)
 

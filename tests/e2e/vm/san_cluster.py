@@ -68,7 +68,7 @@ class SanPairEnv(SanClusterEnv):
 
     def _configure_members(self, directory: Path) -> None:
         run(
-            *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--out", str(directory),
+            *hasys_command(), "init", "--cluster", "vm", "--profile", "wan", "--save-to", str(directory),
             *(f"--node={name}={NET}.{name[-1]}" for name in NODES), "--policy=arbiter", "--arbiter=/dev/mapper/arbiter",
             timeout=READY_TIMEOUT,
         )  # fmt: skip

@@ -199,7 +199,7 @@ def test_row_25_acknowledged_writes_survive_power_loss_of_all_members(env: VmEnv
     env.start_witness()
     env.power_on(*NODES)
     env.settle()
-    stored = json.loads(env.hasys("get", "delay", "ledger", "-g", "g", "-o", "json"))
+    stored = json.loads(env.hasys("config", "get", "delay", "ledger", "-g", "g", "-o", "json"))
     assert int(stored["metadata"]["labels"]["seq"]) >= last
     assert env.observer.overlaps(began) == []
     report(f"row 25: {last} writes acknowledged, the store has {stored['metadata']['labels']['seq']}")

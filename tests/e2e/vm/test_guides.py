@@ -184,4 +184,4 @@ def test_watchdog(servers: GuestServers, page: Reader) -> None:
     page.run_rest()
     servers.wait_success("w", "hasys status -o wide | grep -E '^n1 +Voter +Ready.* armed '")
     assert "did not stop" not in n1.run("dmesg").output, "the guard has disarmed the watchdog"
-    servers["n1"].run("hasys delete group web")
+    servers["n1"].run("hasys config delete group web")

@@ -201,7 +201,9 @@ def test_confined_mariadb_fails_over_without_a_denial_or_a_lost_row() -> None:
 @proves("K6")
 def test_confined_postgresql_fails_over_without_a_denial_or_a_lost_row() -> None:
     with running_cluster("selinux", "systemctl start postgresql@15-main") as (cluster, guests):
-        cluster.apply(guests["n1"].sh(f"hasys new postgresql --address {VIP}/24 --out db.yaml >/dev/null; cat db.yaml"))
+        cluster.apply(
+            guests["n1"].sh(f"hasys new postgresql --address {VIP}/24 --save-to db.yaml >/dev/null; cat db.yaml")
+        )
         cluster.wait_redundant("db", timeout=READY_TIMEOUT)
         (passwords := cluster.lab.record.data / "pgpass").touch(0o600)
         passwords.write_text(guests["n1"].sh("cat /root/.pgpass"))
@@ -274,7 +276,7 @@ def test_labels_through_the_life_cycle_of_a_group() -> None:
         assert types("/var/www/html/page") == ["httpd_sys_content_t"]
 
         guest.sh("touch /var/www/html/new")
-        cluster.hasys("delete", "group", "files", timeout=READY_TIMEOUT)
+        cluster.hasys("config", "delete", "group", "files", timeout=READY_TIMEOUT)
         until(
             lambda: not guest.sh("findmnt /var/www || findmnt /srv/images || true"),
             READY_TIMEOUT,

@@ -1,4 +1,4 @@
-"""D1: ``hasys volume`` creates a replicated volume from bare disks, grows it and verifies it.
+"""D1: ``hasys data volume`` creates a replicated volume from bare disks, grows it and verifies it.
 
 Run with ``make vm-test``. tests/e2e/vm/volume_harness.py describes the setup.
 """
@@ -11,7 +11,7 @@ import pytest
 from hasys.model.drbd_volume_config import from_resource_file, render_resource_file
 from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES
-from tests.e2e.vm.volume_harness import append_line, create_volume, run_volume_command, two_guests
+from tests.e2e.vm.volume_harness import append_line, create_volume, run_data_command, run_volume_command, two_guests
 from tests.proofs import proves
 from tests.support.messages import english, has_message
 
@@ -37,7 +37,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
 @proves("D1", "B2")
 def test_d1_volume_is_created_from_two_bare_disks(env: DrbdEnv) -> None:
     create_volume(env)
-    rows = [line.split() for line in run_volume_command("status").output.splitlines()[1:]]
+    rows = [line.split() for line in run_data_command("status").output.splitlines()[1:]]
     connection = "Connected" if env.drbd_version("n1") == 8 else "Established"
     assert rows == [
         ["r0", name, role, "UpToDate", connection, "-", "-"]
@@ -71,10 +71,8 @@ def test_d1_verify_finds_differing_block_and_repairs_it_from_active(env: DrbdEnv
     env.wait_disks("n1", "UpToDate/UpToDate")
     env.sh("n2", "head -c4096 /dev/urandom | dd of=/dev/vdb bs=4096 seek=15000 conv=notrunc oflag=direct")
     assert has_message(
-        run_volume_command("verify", "r0").stderr, "volume_workflow.replicas_differ", volume="r0", amount="4KiB"
+        run_data_command("verify", "r0").stderr, "volume_workflow.replicas_differ", volume="r0", amount="4KiB"
     )
-    repaired = run_volume_command("verify", "r0", "--repair")
+    repaired = run_data_command("verify", "r0", "--repair")
     assert repaired.exit_code == 0, repaired.output
-    assert (
-        run_volume_command("verify", "r0").stdout == english("volume_workflow.replicas_identical", volume="r0") + "\n"
-    )
+    assert run_data_command("verify", "r0").stdout == english("volume_workflow.replicas_identical", volume="r0") + "\n"

@@ -1,4 +1,4 @@
-"""D1: replicated volumes that are backed by files or logical volumes, which ``hasys volume grow`` enlarges itself.
+"""D1: replicated volumes that are backed by files or logical volumes, which ``hasys data volume grow`` enlarges itself.
 
 Run with ``make vm-test``. tests/e2e/vm/volume_harness.py describes the setup.
 """

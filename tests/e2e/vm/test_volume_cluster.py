@@ -48,7 +48,7 @@ def read_lines(env: DrbdClusterEnv, name: str) -> list[str]:
 @proves("D1", "B2")
 def test_d1_written_data_survives_power_loss_of_active(env: DrbdClusterEnv) -> None:
     env.hasys(
-        "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb",
+        "data", "volume", "create", "data", "-g", "shop", "--mount", "/srv/shop", "--disk", "/dev/vdb",
         "--allow-shared-network", timeout=SLOW_TIMEOUT,
     )  # fmt: skip
     env.wait_active("n1", SLOW_TIMEOUT, "shop")
@@ -94,7 +94,7 @@ def test_d1_stale_replica_is_never_served(env: DrbdClusterEnv) -> None:
 @proves("D1")
 def test_d1_removal_keeps_data(env: DrbdClusterEnv) -> None:
     wait_in_sync(env)
-    removed = env.hasys("volume", "remove", "data", timeout=SLOW_TIMEOUT)
+    removed = env.hasys("data", "volume", "remove", "data", timeout=SLOW_TIMEOUT)
     assert removed.splitlines()[-1] == english("volume_workflow.removed", volume="data")
     for name in NODES:
         assert env.sh(name, "ls /etc/drbd.d/data.res 2>/dev/null || true") == ""

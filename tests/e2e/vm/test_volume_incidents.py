@@ -123,7 +123,9 @@ def test_active_whose_disk_had_failed_is_not_promoted_after_a_reboot(env: DrbdCl
 
 
 def is_sealed(env: DrbdClusterEnv) -> bool:
-    return bool(json.loads(env.hasys("get", "group", "shop", "-o", "json"))["status"]["copies"]["data"].get("sealed"))
+    return bool(
+        json.loads(env.hasys("config", "get", "group", "shop", "-o", "json"))["status"]["copies"]["data"].get("sealed")
+    )
 
 
 def test_switchover_succeeds_while_another_program_has_the_device_open(env: DrbdClusterEnv) -> None:
@@ -155,7 +157,7 @@ def test_split_brain_after_a_pulled_cable_is_reported_and_resolved(env: DrbdClus
     env.hasys("start", "shop", timeout=SLOW_TIMEOUT)
     assert last_stored(env, standby) >= writer.last
     wait_until_alone(writer := Writer(env, standby))
-    env.hasys("data", "volume", "resolve", "data", "--victim", active, "--aside", "/run/aside", timeout=SLOW_TIMEOUT)
+    env.hasys("data", "volume", "resolve", "data", "--victim", active, "--save-to", "/run/aside", timeout=SLOW_TIMEOUT)
     wait_for_redundancy(env)
     env.hasys("switchover", "shop", "--to", active, timeout=SLOW_TIMEOUT)
     assert last_stored(env, active) >= writer.last

@@ -60,6 +60,7 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MariaDbEnv]:
 @proves("B4", "D1")
 def test_b4_new_mariadb_on_replicated_volume_keeps_every_row_after_power_cut(env: MariaDbEnv) -> None:
     env.hasys(
+        "data",
         "volume",
         "create",
         "data",

@@ -107,7 +107,7 @@ def test_both_sides_of_a_split_brain_are_kept_under_alone_allowed(tmp_path: Path
         assert not sync_standby(env)
 
         env.hasys(
-            "data", "volume", "resolve", "data", "--victim", standby, "--aside", "/run/aside", timeout=SLOW_TIMEOUT
+            "data", "volume", "resolve", "data", "--victim", standby, "--save-to", "/run/aside", timeout=SLOW_TIMEOUT
         )
         env.sh(standby, "modprobe loop; mkdir -p /mnt/aside; mount -o loop /run/aside/data-*.img /mnt/aside")
         assert env.sh(standby, "cat /mnt/aside/side") == standby

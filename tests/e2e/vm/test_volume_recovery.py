@@ -62,7 +62,7 @@ def test_d1_split_brain_resolution_saves_changes_of_victim_in_image(env: DrbdEnv
     assert has_message(split.stderr, "volume_workflow.split_brain", volume="r0", names="n1|n2"), split.output
     refused = run_volume_command("resolve", "r0", "--victim", active)
     assert has_message(refused.stderr, "volume_workflow.victim_is_active", group="db", victim=active), refused.output
-    resolved = run_volume_command("resolve", "r0", "--victim", victim, "--aside", "/run/aside")
+    resolved = run_volume_command("resolve", "r0", "--victim", victim, "--save-to", "/run/aside")
     assert resolved.exit_code == 0, resolved.output
     env.sh(victim, "modprobe loop; mkdir -p /mnt/aside; mount -o loop /run/aside/r0-*.img /mnt/aside")
     assert env.sh(victim, "cat /mnt/aside/said").split() == [*before, "lost"]

@@ -1,4 +1,4 @@
-"""D1: ``hasys volume verify`` obeys DRBD's rate limit, and resumes after an interruption.
+"""D1: ``hasys data verify`` obeys DRBD's rate limit, and resumes after an interruption.
 
 Run with ``make vm-test``. tests/e2e/vm/volume_harness.py describes the setup.
 """
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.vm.guests import NODES
-from tests.e2e.vm.volume_harness import append_line, run_volume_command, set_up_volume, two_guests
+from tests.e2e.vm.volume_harness import append_line, run_data_command, set_up_volume, two_guests
 from tests.proofs import proves
 from tests.support.messages import has_message
 
@@ -33,14 +33,14 @@ def test_d1_interrupted_verification_reports_its_findings_and_resumes(tmp_path: 
             "until drbdsetup status --statistics | grep -q out-of-sync:4; do sleep 0.2; done; drbdadm disconnect r0"
         )
         env.sh("n2", f"setsid timeout 200 sh -c '{script}' >/dev/null 2>&1 </dev/null &")
-        interrupted = run_volume_command("verify", "r0")
+        interrupted = run_data_command("verify", "r0")
         assert has_message(interrupted.output, "volume_workflow.verify_partial"), interrupted.output
         append_line(env, "n1", "a write makes the reconnection resync the first block")
         env.sh("n2", "drbdadm connect r0")
         env.wait_disks("n1", "UpToDate/UpToDate")
         for name in NODES:
             env.speed_up_resync(name)
-        resumed = run_volume_command("verify", "r0")
+        resumed = run_data_command("verify", "r0")
         assert has_message(interrupted.stderr, "volume_workflow.verify_interrupted"), interrupted.output
         assert has_message(resumed.stderr, "volume_workflow.replicas_differ", amount="8KiB"), resumed.output
         first, second = map(int, re.findall(r"Starting Online Verify from sector (\d+)", env.sh("n1", "dmesg")))

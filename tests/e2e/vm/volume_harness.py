@@ -1,4 +1,4 @@
-"""A harness for ``hasys volume`` on DRBD in a real kernel.
+"""A harness for ``hasys data volume`` on DRBD in a real kernel.
 
 The commands run on the host, and their steps run in two guests as agents would run them. The ReplicatedVolume driver
 (tests/e2e/vm/volume.py) substitutes for a group.
@@ -81,12 +81,16 @@ def two_guests(directory: Path, env_class: type[DrbdEnv] = DrbdEnv) -> Iterator[
         env.close()
 
 
+def run_data_command(*argv: str) -> Result:
+    return CliRunner().invoke(app, ["data", *argv], prog_name="hasys")
+
+
 def run_volume_command(*argv: str) -> Result:
-    return CliRunner().invoke(app, ["volume", *argv], prog_name="hasys")
+    return run_data_command("volume", *argv)
 
 
 def create_volume(env: DrbdEnv, *backing_options: str) -> None:
-    """Create the volume r0 of the group db with ``hasys volume create``, wait for the resync, and start it on n1."""
+    """Create the volume r0 of the group db with ``hasys data volume create``, await the resync, and start it on n1."""
     result = run_volume_command(
         "create", "r0", "-g", "db", "--mount", "/srv/data", *(backing_options or ("--disk", "/dev/vdb"))
     )

@@ -45,10 +45,10 @@ class Site:
             lab.machine(name, host, ("sh", "-c", start))
         n1, n2 = lab.machines["n1"], lab.machines["n2"]
         members = [f"--node=n1={n1.address()}", f"--node=n2={n2.address()}", f"--witness=w={self.pc.machine.address()}"]
-        output = hasys(n1, "init", "--cluster", "shop", "--out", str(self.home / "n1"), "--start", *members)
+        output = hasys(n1, "init", "--cluster", "shop", "--save-to", str(self.home / "n1"), "--start", *members)
         joins = {name: command.split() for name, command in JOIN_COMMAND_PATTERN.findall(output)}
         (self.home / "n1/n1/ready").touch()
-        hasys(n2, *joins["n2"], "--no-ca", "--home", str(self.home / "n2"))
+        hasys(n2, *joins["n2"], "--no-ca", "--base-dir", str(self.home / "n2"))
         (self.home / "n2/n2/ready").touch()
         self.join_output = self.pc.hasys(*joins["w"])
         self.wait_for_new_witness(0)
@@ -191,7 +191,7 @@ def test_korean_output_in_cp949(site: Site) -> None:
 def test_errors_name_their_cause(site: Site) -> None:
     assert has_message(site.pc.hasys("doctor", status=1), "platform.needs_linux", what="'hasys doctor'")
     with pytest.raises(LabError, match="runs on Windows"):
-        site.hasys("logs", "w")
+        site.hasys("node", "logs", "w")
     (site.settings / "client.key").chmod(0o644)
     assert has_message(site.pc.hasys("status", status=1), "private_file.accessible_to_group", group="Everyone")
     (site.settings / "client.key").chmod(0o600)

@@ -29,7 +29,7 @@ def init(hasys: Run, tmp_path: Path) -> Init:
 
     def run(*options: object, n1: str = "127.0.0.1") -> Result:
         nodes = ("--node", f"n1={n1}", "--node", "n2=192.0.2.12", "--profile", "wan")
-        return hasys("init", "--cluster", "c", *nodes, "--out", tmp_path / "c", "--policy", "arbiter", *options)
+        return hasys("init", "--cluster", "c", *nodes, "--save-to", tmp_path / "c", "--policy", "arbiter", *options)
 
     return run
 

@@ -52,12 +52,14 @@ def start(machines: Machines, *names: str) -> None:
 
 def issue(machines: Machines, name: str, *options: str) -> Path:
     out = machines.root / name
-    machines.cluster.run_ok("cert", "issue", name, *options, "--ca", machines.root / "n1/ca", "--out", out)
+    machines.cluster.run_ok(
+        "cluster", "cert", "issue", name, *options, "--ca", machines.root / "n1/ca", "--save-to", out
+    )
     return out
 
 
 def has_access(machines: Machines, directory: Path) -> bool:
-    return machines.hasys("--context", directory, "member", "list").exit_code == 0
+    return machines.hasys("--context", directory, "node", "list").exit_code == 0
 
 
 async def watch_until_closed(directory: Path, server: str, is_open: asyncio.Event) -> None:
@@ -99,12 +101,12 @@ def test_only_clients_that_have_access_and_were_issued_to_renew_are_renewed(mach
     machines.form()
     access = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {role: Viewer, person: kim}\n"
     machines.cluster.run_ok("apply", "-f", "-", text=access)
-    renewing = [issue(machines, "script", "--admin"), issue(machines, "kim", "--person")]
+    renewing = [issue(machines, "script", "--admin"), issue(machines, "kim", "--user")]
     guest, copy = (
         issue(machines, "guest", "--admin", "--days", "30"),
         shutil.copytree(machines.root / "n1/client", machines.root / "c"),
     )
-    ending = [guest, copy, issue(machines, "left", "--person")]
+    ending = [guest, copy, issue(machines, "left", "--user")]
     assert days_left(guest / "client.crt") == 30
     set_days_left(machines.root / "n1/ca", 30, *(directory / "client.crt" for directory in renewing + ending))
     for directory in renewing:
@@ -120,7 +122,7 @@ def test_only_clients_that_have_access_and_were_issued_to_renew_are_renewed(mach
     ):
         with pytest.raises(Refused, match=pattern(code)):
             asyncio.run(renew_certificate(load_context(directory)))
-    assert has_message(machines.cluster.run_refused("cert", "renew", guest), "cli_cert.fixed_lifetime")
+    assert has_message(machines.cluster.run_refused("cluster", "cert", "renew", guest), "cli_cert.fixed_lifetime")
     for directory in (copy, guest, *renewing):
         warnings = machines.hasys("--context", directory, "status").stderr
         assert has_message(warnings, "cli_status.client_certificate_expiring") == (directory == copy)
@@ -135,7 +137,9 @@ def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients
     )
     issued = authority.issue_manager_certificate("office")
     write_client_dir(office, authority, issued, "real", load_context(guest).servers)
-    assert has_message(cluster.run("cert", "renew", "--replace-ca").stderr, "cli_cert.replace_ca_unconfirmed")
+    assert has_message(
+        cluster.run("cluster", "cert", "renew", "--replace-ca").stderr, "cli_cert.replace_ca_unconfirmed"
+    )
 
     async def replace_while_connected() -> None:
         async with Client(load_context(guest)) as old, asyncio.TaskGroup() as tasks:
@@ -150,6 +154,7 @@ def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients
                 "hasys",
                 "--context",
                 cluster.directory / "client",
+                "cluster",
                 "cert",
                 "renew",
                 "--replace-ca",
@@ -168,9 +173,9 @@ def test_replacement_carries_a_manager_over_and_ends_the_access_of_other_clients
 
     asyncio.run(replace_while_connected())
     assert (has_access(machines, office), has_access(machines, guest)) == (True, False)
-    cluster.run_ok("cert", "renew", guest)
+    cluster.run_ok("cluster", "cert", "renew", guest)
     assert (has_access(machines, guest), days_left(guest / "client.crt")) == (True, 30)
-    cluster.run_ok("delete", "manager", "office")
+    cluster.run_ok("config", "delete", "manager", "office")
     assert not has_access(machines, office)
 
 
@@ -179,7 +184,7 @@ def test_later_members_and_enrollments_are_linked_to_the_retired_ca(
 ) -> None:
     machines.form()
     clusters = shutil.copytree(machines.root / "n1/client", machines.root / "clusters/shop").parent
-    machines.cluster.run_ok("cert", "renew", "--replace-ca", "--yes")
+    machines.cluster.run_ok("cluster", "cert", "renew", "--replace-ca", "--yes")
 
     async def join(token: str, directory_for: Callable[[str], Path]) -> Path:
         return shutil.copytree(machines.root / "n1/client", directory_for("shop"))
@@ -213,13 +218,13 @@ def test_second_server_finishes_the_replacement_of_a_dead_one_and_brings_it_back
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Issuer, "update_member", fail_midway)
-        assert "interrupted" in cluster.run_refused("cert", "renew", "--replace-ca", "--yes")
+        assert "interrupted" in cluster.run_refused("cluster", "cert", "renew", "--replace-ca", "--yes")
     cluster.kill("n1", "w")
     start(machines, "w")
     machines.use("n2")
     cluster.wait_until(lambda: cluster.states().get("n1") == "Silent", "n1 is missed")
     assert "hasys cluster cert renew --replace-ca" in cluster.run("status").output
-    output = cluster.run_ok("cert", "renew", "--replace-ca", "--force")
+    output = cluster.run_ok("cluster", "cert", "renew", "--replace-ca", "--force")
     assert has_message(output, "ca_replacement.left_behind", node="n1")
     assert "--replace-ca" not in cluster.run("status").output
     start(machines, "n1")
@@ -227,6 +232,6 @@ def test_second_server_finishes_the_replacement_of_a_dead_one_and_brings_it_back
         lambda: has_message(cluster.run("status", "-o", "json").stdout, "store_transport.other_ca"), "advice"
     )
     cluster.wait_until(lambda: list_refusing_members(machines, "n1") == ["n2", "w"], "n1 knows that the others run")
-    cluster.run_ok("cert", "renew", "--member", "n1")
+    cluster.run_ok("cluster", "cert", "renew", "--member", "n1")
     machines.use("n1")
     cluster.wait_until_voter("n1")

@@ -1,4 +1,4 @@
-"""Tests for ``hasys docs``. Every page that a message refers to must be available in an installation."""
+"""Tests for ``hasys help --manual``. Every page that a message refers to must be available in an installation."""
 
 import ast
 import re
@@ -7,8 +7,7 @@ from functools import cache
 import pytest
 import yaml
 
-from hasys.cli.commands.docs import list_pages, resolve_page
-from hasys.cli.manual.former_names import FORMER_PAGE_NAMES
+from hasys.cli.commands.docs import resolve_page
 from tests import ROOT
 from tests.support.cli.fixtures import Run
 from tests.support.messages import english
@@ -32,32 +31,26 @@ def source_strings() -> list[str]:
 
 
 def test_page_and_example_are_printed(hasys: Run) -> None:
-    assert hasys("docs", "two-nodes").stdout == (ROOT / "docs/guides/two-servers.md").read_text("utf-8")
-    assert yaml.safe_load_all(hasys("docs", "examples/web.yaml").stdout)
-    assert hasys("docs").stdout == (ROOT / "docs/README.md").read_text("utf-8")
+    assert hasys("help", "--manual", "two-servers").stdout == (ROOT / "docs/guides/two-servers.md").read_text("utf-8")
+    assert yaml.safe_load_all(hasys("help", "--manual", "examples/web.yaml").stdout)
+    assert hasys("help", "--manual").stdout == (ROOT / "docs/README.md").read_text("utf-8")
 
 
 def test_every_listed_page_can_be_printed(hasys: Run) -> None:
-    listed = hasys("docs", "--list").stdout.split()
+    listed = hasys("help", "--manual", "--list").stdout.split()
     assert {"guides/two-servers", "reference/manifests", "examples/grafana/hasys.json"} <= set(listed)
-    assert [name for name in listed if hasys("docs", name).exit_code] == []
+    assert [name for name in listed if hasys("help", "--manual", name).exit_code] == []
 
 
 @pytest.mark.parametrize(
-    ("short", "page"), [("no-majority", "guides/service-down.md"), ("reference", "reference/README.md")]
+    ("short", "page"), [("service-down", "guides/service-down.md"), ("reference", "reference/README.md")]
 )
 def test_page_is_found_by_base_name_and_directory_shows_its_readme(hasys: Run, short: str, page: str) -> None:
-    assert hasys("docs", short).stdout == (ROOT / "docs" / page).read_text("utf-8")
-
-
-def test_former_page_names_are_accepted_in_full_and_by_base_name() -> None:
-    names = {short for name in FORMER_PAGE_NAMES for short in (name, name.removesuffix("/README").rpartition("/")[2])}
-    assert {"reference/sites", "sites", "copied-postgresql", "manager", "architecture"} <= names
-    assert {name for name in names if resolve_page(name) not in list_pages()} == set()
+    assert hasys("help", "--manual", short).stdout == (ROOT / "docs" / page).read_text("utf-8")
 
 
 def test_unknown_page_is_refused_with_hint_to_list_pages(hasys: Run) -> None:
-    result = hasys("docs", "../CONTRIBUTING")
+    result = hasys("help", "--manual", "../CONTRIBUTING")
     assert (result.exit_code, result.stderr) == (
         1,
         f"hasys: {english('cli_docs.page_not_found', page=repr('../CONTRIBUTING'))}\n",
@@ -89,7 +82,7 @@ def test_no_message_refers_to_a_repository_path(directory: str) -> None:
     ],
 )
 def test_word_that_names_no_page_lists_the_pages_that_contain_it(hasys: Run, word: str, page: str) -> None:
-    result = hasys("docs", word)
+    result = hasys("help", "--manual", word)
     assert result.exit_code == 0
     assert page in result.stdout.splitlines()
 
@@ -103,33 +96,5 @@ def test_section_is_printed_only_for_a_strong_match(hasys: Run) -> None:
 
 @pytest.mark.parametrize("name", ["xyzzyq", "", " ", "examples/web", "guides/upgr", "ode.md"])
 def test_absent_word_or_mistyped_page_is_refused_without_output(hasys: Run, name: str) -> None:
-    result = hasys("docs", name)
+    result = hasys("help", "--manual", name)
     assert (result.exit_code, result.stdout) == (1, "")
-
-
-def test_former_name_prints_its_page_with_a_hint_to_other_pages(hasys: Run) -> None:
-    result = hasys("docs", "health")
-    assert result.stdout == (ROOT / "docs/guides/load-balancing.md").read_text("utf-8")
-    assert "own-program" in result.stderr
-    assert "hasys status" in result.stderr
-    assert "guides/backup" in hasys("docs", "store").stderr
-    assert hasys("docs", "two-servers").stderr == ""
-
-
-@pytest.mark.parametrize(
-    ("word", "heading"),
-    [
-        ("drbd", "Keep a service's data on DRBD"),
-        ("fencing", "Do I need fencing (STONITH)?"),
-        ("upgrade", "Upgrade hasys"),
-        ("gateway", "Automatic failover with only two servers (gateway)"),
-    ],
-)
-def test_name_of_a_merged_page_points_to_its_section(hasys: Run, word: str, heading: str) -> None:
-    result = hasys("help", "--manual", word)
-    assert heading in result.stderr
-    assert f"## {heading}" in result.stdout.splitlines()
-
-
-def test_current_page_takes_precedence_over_a_former_name() -> None:
-    assert resolve_page("postgresql") == "guides/postgresql"

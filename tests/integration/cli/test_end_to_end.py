@@ -26,7 +26,7 @@ def context(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
     """Start a server and return the path of its client settings."""
     out = tmp_path / "c"
     node = f"n1=127.0.0.1:{free_port()}"
-    assert hasys("init", "--cluster", "demo", "--node", node, "--out", out).exit_code == 0
+    assert hasys("init", "--cluster", "demo", "--node", node, "--save-to", out).exit_code == 0
     command = [sys.executable, "-m", "tests.support.cli.memory_server", str(out / "n1")]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
         assert server.stdout is not None
@@ -48,12 +48,12 @@ def test_apply_get_change_and_delete(hasys: Run, context: Path) -> None:
     assert diff_lines == ["-    priority: 50", "+    priority: 60"]  # Defaults and identity fields are not in the diff.
     assert hasys("apply", "-f", "-", text=WEB_MANIFEST).stdout.startswith("Group/web unchanged")
 
-    shown = json.loads(hasys("get", "vip/web-ip", "-o", "json").stdout)
+    shown = json.loads(hasys("config", "get", "vip/web-ip", "-o", "json").stdout)
     assert shown["spec"] == {
         "address": "10.77.0.100/24", "interface": "eth0", "onStartFailure": "Stop", "announceInterval": "30s",
     }  # fmt: skip
-    assert hasys("delete", "group", "web").stdout == "Group/web deleted\n"
-    assert hasys("get", "vip").stdout == ""
+    assert hasys("config", "delete", "group", "web").stdout == "Group/web deleted\n"
+    assert hasys("config", "get", "vip").stdout == ""
 
 
 def test_prune_removes_objects_missing_from_input(hasys: Run, context: Path) -> None:
@@ -69,7 +69,7 @@ def test_apply_with_a_base_refuses_to_overwrite_a_later_change(hasys: Run, conte
     assert hasys(*conditional, text=WEB_MANIFEST).exit_code == 0
     assert has_message(hasys(*conditional, text=WEB_MANIFEST).stderr, "apply_workflow.changed_since_base")
 
-    group, address = (hasys("get", kind, "-o", "yaml").stdout for kind in ("group/web", "vip/web-ip"))
+    group, address = (hasys("config", "get", kind, "-o", "yaml").stdout for kind in ("group/web", "vip/web-ip"))
     mine = WEB_MANIFEST.replace("priority: 50", "priority: 60")
     base.write_text(group)  # The address was added later, and must not be pruned.
     assert has_message(hasys(*conditional, text=mine.split("---\n")[0]).stderr, "apply_workflow.changed_since_base")
@@ -81,11 +81,11 @@ def test_apply_with_a_base_refuses_to_overwrite_a_later_change(hasys: Run, conte
 def test_apply_with_a_base_prunes_the_cluster_settings_that_it_omits(hasys: Run, context: Path, tmp_path: Path) -> None:
     fencing = "apiVersion: hasys/v1\nkind: Fencing\nmetadata: {name: n2}\nspec: {agent: fence_dummy}\n"
     hasys("apply", "-f", "-", text=fencing)
-    cluster = hasys("get", "cluster/demo", "-o", "yaml").stdout
+    cluster = hasys("config", "get", "cluster/demo", "-o", "yaml").stdout
     (tmp_path / "base.yaml").write_text(f"{cluster}---\n{fencing}")
     result = hasys("apply", "-f", "-", "--prune", "--base", tmp_path / "base.yaml", text=cluster)
     assert result.stdout.endswith("\nFencing/n2 pruned\n"), result.stderr
-    assert hasys("get", "fencing").stdout == ""
+    assert hasys("config", "get", "fencing").stdout == ""
 
 
 def test_cross_object_errors_name_file_and_line_and_change_nothing(hasys: Run, context: Path, tmp_path: Path) -> None:
@@ -94,7 +94,7 @@ def test_cross_object_errors_name_file_and_line_and_change_nothing(hasys: Run, c
     result = hasys("apply", "-f", path)
     assert result.exit_code == 1
     assert f"{path}:4: spec.nodes[1].name:" in result.stderr
-    assert hasys("get", "groups").stdout == ""
+    assert hasys("config", "get", "groups").stdout == ""
 
 
 def test_node_certificate_can_read_but_not_apply(hasys: Run, context: Path, tmp_path: Path) -> None:
@@ -109,7 +109,7 @@ def test_node_certificate_can_read_but_not_apply(hasys: Run, context: Path, tmp_
         },
     })  # fmt: skip
     (tmp_path / "node.yaml").write_text(settings)
-    assert hasys("get", "nodes", "--context", tmp_path / "node.yaml").exit_code == 0
+    assert hasys("config", "get", "nodes", "--context", tmp_path / "node.yaml").exit_code == 0
     refused = hasys("apply", "-f", "-", "--context", tmp_path / "node.yaml", text=WEB_MANIFEST)
     assert refused.exit_code == 1
     assert has_message(refused.stderr, "authorization.admin_required")
@@ -117,11 +117,11 @@ def test_node_certificate_can_read_but_not_apply(hasys: Run, context: Path, tmp_
 
 def test_certificate_of_another_cluster_is_refused_in_one_line(hasys: Run, context: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
-    assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--out", other).exit_code == 0
+    assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--save-to", other).exit_code == 0
     directory = other / "client"
     settings = {"cluster": "demo", "servers": _servers(context), "tls": {"ca": str(context.parent / "ca.crt")}}
     (directory / "client.yaml").write_text(json.dumps(settings))
-    result = hasys("get", "nodes", "--context", directory / "client.yaml")
+    result = hasys("config", "get", "nodes", "--context", directory / "client.yaml")
     assert result.exit_code == 3
     assert has_message(result.stderr, "cli_connection.certificate_rejected")
     assert result.stderr.count("\n") == 1
@@ -129,12 +129,12 @@ def test_certificate_of_another_cluster_is_refused_in_one_line(hasys: Run, conte
 
 def test_operation_that_stays_pending_exits_with_4(hasys: Run, context: Path) -> None:
     hasys("apply", "-f", "-", text=WEB_MANIFEST)
-    result = hasys("pause", "web", "--timeout", "100ms", "--reason", "patch day")
+    result = hasys("maintenance", "on", "--failover-only", "web", "--timeout", "100ms", "--reason", "patch day")
     assert result.exit_code == 4
     assert has_message(
         result.stderr, "operation_wait.still_pending", description="pause of web", state=re.compile("Pending.*")
     )
-    assert "patch day" in hasys("history", "web").stdout
+    assert "patch day" in hasys("events", "--history", "web").stdout
 
 
 def _servers(context: Path) -> list[str]:
@@ -164,7 +164,7 @@ def test_top_takes_over_real_terminal_and_restores_it(leave: str, context: Path,
 
 def test_top_without_server_reports_error_and_leaves_terminal_untouched(hasys: Run, tmp_path: Path) -> None:
     node = f"n1=127.0.0.1:{free_port()}"
-    assert hasys("init", "--cluster", "demo", "--node", node, "--out", tmp_path / "c").exit_code == 0
+    assert hasys("init", "--cluster", "demo", "--node", node, "--save-to", tmp_path / "c").exit_code == 0
     with Terminal(["--context", str(tmp_path / "c" / "client" / "client.yaml"), "top"], {}, tmp_path) as terminal:
         output = terminal.read_to_end()
         assert terminal.process.returncode == 3
@@ -175,11 +175,11 @@ def test_top_without_server_reports_error_and_leaves_terminal_untouched(hasys: R
 def test_site_recover_does_not_fall_back_to_another_server(
     hasys: Run, context: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only the store of the site that is to take over may respond to ``hasys site recover``."""
+    """Only the store of the site that is to take over may respond to ``hasys cluster site recover``."""
     monkeypatch.setattr("os.geteuid", lambda: 0)
     unreachable_node = f"n1=127.0.0.1:{free_port()}"
-    assert hasys("init", "--cluster", "off", "--node", unreachable_node, "--out", tmp_path / "off").exit_code == 0
-    result = hasys("site", "recover", "--yes", "--config", tmp_path / "off" / "n1" / "node.yaml")
+    assert hasys("init", "--cluster", "off", "--node", unreachable_node, "--save-to", tmp_path / "off").exit_code == 0
+    result = hasys("cluster", "site", "recover", "--yes", "--config", tmp_path / "off" / "n1" / "node.yaml")
     assert (result.exit_code, result.stderr) == (1, f"hasys: {english('site_recovery.store_unreachable', node='n1')}\n")
 
 

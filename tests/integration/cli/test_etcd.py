@@ -36,7 +36,9 @@ def test_every_member_gets_etcd_endpoints_and_credentials(
     hasys: Run, tmp_path: Path, tls_files: CertificateFiles
 ) -> None:
     out = tmp_path / "c"
-    result = hasys("init", *CLUSTER_ARGS, *etcd_args(tls_files, "10.0.0.1:2379", "https://10.0.0.2:2379"), "--out", out)
+    result = hasys(
+        "init", *CLUSTER_ARGS, *etcd_args(tls_files, "10.0.0.1:2379", "https://10.0.0.2:2379"), "--save-to", out
+    )
     assert result.exit_code == 0, result.output
     assert has_message(result.stdout, "cli_init.etcd_summary", names="10.0.0.1:2379, 10.0.0.2:2379")
     config = load(out / "n2")
@@ -75,7 +77,9 @@ def test_invalid_etcd_settings_are_refused_before_anything_is_written(
     extra_args = [str(arg).format(**paths) for arg in changed]
     if "{old}" in changed:
         extra_args += ["--etcd-key", str(expired.key)]
-    result = hasys("init", *CLUSTER_ARGS, *etcd_args(tls_files, "10.0.0.1:2379"), *extra_args, "--out", tmp_path / "c")
+    result = hasys(
+        "init", *CLUSTER_ARGS, *etcd_args(tls_files, "10.0.0.1:2379"), *extra_args, "--save-to", tmp_path / "c"
+    )
     assert result.exit_code == 1
     assert has_message(result.stderr, code) if code else "No such file" in result.stderr
     assert result.stderr.count("\n") == 1
@@ -83,7 +87,7 @@ def test_invalid_etcd_settings_are_refused_before_anything_is_written(
 
 
 def test_etcd_options_without_etcd_store_are_a_usage_error(hasys: Run, tmp_path: Path) -> None:
-    result = hasys("init", *CLUSTER_ARGS, "--etcd", "10.0.0.1:2379", "--out", tmp_path / "c")
+    result = hasys("init", *CLUSTER_ARGS, "--etcd", "10.0.0.1:2379", "--save-to", tmp_path / "c")
     assert result.exit_code == 2
     assert has_message(result.stderr, "cli_init.etcd_options_need_store")
 
@@ -111,7 +115,7 @@ def test_members_can_be_added_and_removed_online(cluster: RealCluster) -> None:
     apply_group(cluster, "before", "n4")
     leader = cluster.leader()
     assert leader != "n4", "it came last"
-    cluster.run_ok("member", "remove", leader)
+    cluster.run_ok("node", "remove", leader)
     assert leader not in cluster.states()
     cluster.wait_until(
         lambda: f"{leader} is no longer a member" in cluster.log(leader), "the removed leader to log its removal"
@@ -127,9 +131,9 @@ def test_members_can_be_added_and_removed_online(cluster: RealCluster) -> None:
 def test_backup_is_restored_only_into_empty_namespace(cluster: RealCluster) -> None:
     apply_group(cluster, "kept")
     file = cluster.directory / "backup"
-    cluster.run_ok("backup", file, "--no-encryption")
+    cluster.run_ok("cluster", "backup", file, "--no-encryption")
     apply_group(cluster, "lost")
-    restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")
+    restore = ("cluster", "restore", file, "--config", cluster.directory / "n1" / "node.yaml")
     assert has_message(cluster.run_refused(*restore), "backup_restore.member_running")
     cluster.kill("n1", "n2", "w")
     assert has_message(cluster.run_refused(*restore), "etcd_engine.state_exists", prefix=re.compile(r"/hasys/\S*"))

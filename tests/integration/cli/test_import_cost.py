@@ -65,7 +65,9 @@ def test_single_status_is_recognized(line: str) -> None:
     assert is_single_status(line.split())
 
 
-@pytest.mark.parametrize("line", ["", "--context", "--context status", "upgrade", "data status", "status -wo json"])
+@pytest.mark.parametrize(
+    "line", ["", "--context", "--context status", "node upgrade", "data status", "status -wo json"]
+)
 def test_other_commands_import_eagerly(line: str) -> None:
     assert not is_single_status(line.split())
 

@@ -52,7 +52,9 @@ def test_members_share_the_same_cluster_settings(cluster_dir: Path) -> None:
 def test_profile_timings_are_written_explicitly(hasys: Run, tmp_path: Path, profile: str) -> None:
     """A later version with different profile defaults must read the same timings."""
     out = tmp_path / "c"
-    assert hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, "--profile", profile, "--out", out).exit_code == 0
+    assert (
+        hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, "--profile", profile, "--save-to", out).exit_code == 0
+    )
     assert node_config.load(out / "n1").timing == PROFILES[profile]
     written = yaml.safe_load((out / "n1" / "node.yaml").read_text())
     assert set(written["timing"]) == set(timing_settings(PROFILES[profile]))
@@ -69,7 +71,7 @@ def test_node_secrets_are_derived_from_shared_lease_secret(cluster_dir: Path) ->
 def test_observer_gets_node_secret_but_not_lease_secret(hasys: Run, tmp_path: Path) -> None:
     out = tmp_path / "c"
     assert (
-        hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, "--observer", "o=10.77.0.4", "--out", out).exit_code
+        hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, "--observer", "o=10.77.0.4", "--save-to", out).exit_code
         == 0
     )
     assert not (out / "o" / "lease.secret").exists()
@@ -90,7 +92,7 @@ def test_keys_are_accessible_only_to_owner(cluster_dir: Path) -> None:
 
 def test_node_certificate_is_valid_as_client_and_as_server_for_its_addresses(hasys: Run, tmp_path: Path) -> None:
     out = tmp_path / "c"
-    assert hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, "--out", out).exit_code == 0
+    assert hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, "--save-to", out).exit_code == 0
     store = Store([_certificate(out / "ca" / "ca.crt")])
     leaf = _certificate(out / "n1" / "node.crt")
     names: list[x509.DNSName | x509.IPAddress] = [x509.DNSName("n1")]
@@ -127,7 +129,7 @@ def test_certificate_subject_contains_cluster_role_and_name(cluster_dir: Path) -
 
 def test_tls_accepts_only_certificates_of_the_same_cluster(cluster_dir: Path, hasys: Run, tmp_path: Path) -> None:
     foreign = tmp_path / "foreign"
-    assert hasys("init", "--cluster", "demo", "--node", "n1=127.0.0.1", "--out", foreign).exit_code == 0
+    assert hasys("init", "--cluster", "demo", "--node", "n1=127.0.0.1", "--save-to", foreign).exit_code == 0
     assert _handshake(cluster_dir / "n1", cluster_dir / "client")
     with pytest.raises(ssl.SSLError):
         _handshake(cluster_dir / "n1", foreign / "client")
@@ -139,7 +141,7 @@ def test_long_cluster_name_fits_in_ca_subject() -> None:
 
 def test_existing_files_are_not_overwritten(hasys: Run, cluster_dir: Path) -> None:
     before = {p: p.read_bytes() for p in cluster_dir.rglob("*") if p.is_file()}
-    result = hasys("init", "--cluster", "demo", "--node", "n1=10.0.0.1", "--out", cluster_dir)
+    result = hasys("init", "--cluster", "demo", "--node", "n1=10.0.0.1", "--save-to", cluster_dir)
     assert result.exit_code == 1
     assert has_message(result.stderr, "init.directory_exists")
     assert {p: p.read_bytes() for p in cluster_dir.rglob("*") if p.is_file()} == before
@@ -158,7 +160,7 @@ def test_partial_failure_leaves_no_files(tmp_path: Path, monkeypatch: pytest.Mon
 
 def test_two_node_policy_is_printed_and_validated_on_load(hasys: Run, tmp_path: Path) -> None:
     out = tmp_path / "c"
-    result = hasys("init", "--cluster", "c", "--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--out", out)
+    result = hasys("init", "--cluster", "c", "--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--save-to", out)
     assert result.exit_code == 0, result.output
     assert "policy safe" in result.stdout
     assert [node_config.load(out / n).policy for n in ("n1", "n2")] == ["safe", "safe"]
@@ -236,7 +238,7 @@ def test_cluster_with_three_voters_has_no_policy(cluster_dir: Path) -> None:
 def test_bad_input_is_refused_in_one_line_and_nothing_is_written(
     hasys: Run, tmp_path: Path, options: list[str], code: str, arguments: dict[str, object]
 ) -> None:
-    result = hasys("init", "--cluster", "demo", *options, "--out", tmp_path / "out")
+    result = hasys("init", "--cluster", "demo", *options, "--save-to", tmp_path / "out")
     assert result.exit_code == 1, result.output
     assert has_message(result.stderr, code, **arguments)
     assert len(result.stderr.splitlines()) == 1
@@ -300,7 +302,7 @@ def _handshake(server_dir: Path, client_dir: Path) -> bool:
 
 
 def test_heartbeat_interval_and_misses_set_the_timing_of_every_member(hasys: Run, tmp_path: Path) -> None:
-    options = ("--heartbeat-interval", "1s", "--heartbeat-misses", "3", "--out", tmp_path / "c")
+    options = ("--heartbeat-interval", "1s", "--heartbeat-misses", "3", "--save-to", tmp_path / "c")
     assert hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, *options).exit_code == 0
     for name in ("n1", "n2", "w"):
         config = node_config.load(tmp_path / "c" / name)
@@ -320,6 +322,6 @@ def test_heartbeat_interval_and_misses_set_the_timing_of_every_member(hasys: Run
 def test_unusable_detection_is_refused_before_anything_is_written(
     hasys: Run, tmp_path: Path, options: str, code: str
 ) -> None:
-    result = hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, *options.split(), "--out", tmp_path / "c")
+    result = hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, *options.split(), "--save-to", tmp_path / "c")
     assert has_message(result.output, code)
     assert not (tmp_path / "c").exists()

@@ -103,7 +103,7 @@ def test_invalid_answer_is_explained_and_prompted_again(hasys: Run, tmp_path: Pa
 @pytest.mark.usefixtures("terminal")
 def test_values_given_as_options_are_not_prompted_for(hasys: Run, tmp_path: Path) -> None:
     options = ["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--witness", "w=10.0.0.3", "--profile", "wan"]
-    result = hasys("init", *options, "--out", tmp_path / "c", text=_answers("shop", "none", "y"))
+    result = hasys("init", *options, "--save-to", tmp_path / "c", text=_answers("shop", "none", "y"))
     assert result.exit_code == 0, result.output
     config = node_config.load(tmp_path / "c" / "n1")
     assert (config.cluster, config.profile, len(config.members)) == ("shop", "wan", 3)

@@ -32,7 +32,7 @@ pytestmark = pytest.mark.slow
 def test_join_moves_member_directory_to_token_holder(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
     before = {file.name: file.read_bytes() for file in (joinable.base_dir / "n2").iterdir()}
     [token] = joinable.invite("n2")
-    result = hasys("join", token, "--home", tmp_path / "second")
+    result = hasys("join", token, "--base-dir", tmp_path / "second")
     assert result.exit_code == 0, result.output
     assert has_message(result.stdout, "cli_join.joined", node="n2", cluster="demo")
     node_dir = tmp_path / "second" / "n2"
@@ -48,7 +48,7 @@ def test_node_gets_own_admin_certificate_and_witness_uses_node_certificate(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     for name, token in zip(("n2", "w"), joinable.invite("n2", "w"), strict=True):
-        assert hasys("join", token, "--home", tmp_path / name).exit_code == 0
+        assert hasys("join", token, "--base-dir", tmp_path / name).exit_code == 0
     server, witness = (load_context(tmp_path / name / "client") for name in ("n2", "w"))
     assert server.servers == witness.servers
     certificates = [read_certificate(context.certificate) for context in (server, witness)]
@@ -63,11 +63,11 @@ def test_invite_and_member_here_print_json(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path / "etc")
-    args = ("member", "here", "-o", "json")
+    args = ("node", "here", "-o", "json")
     assert json.loads(hasys(*args).stdout) == {"members": []}
-    invitation = json.loads(joinable.run("invite", "n2", "--door-port", joinable.port, "-o", "json").stdout)
+    invitation = json.loads(joinable.run("node", "invite", "n2", "--join-port", joinable.port, "-o", "json").stdout)
     base_dir = tmp_path / "etc/demo"
-    assert hasys("join", invitation["tokens"]["n2"], "--home", base_dir).exit_code == 0
+    assert hasys("join", invitation["tokens"]["n2"], "--base-dir", base_dir).exit_code == 0
     n2 = {"name": "n2", "cluster": "demo", "config": str(base_dir / "n2/node.yaml"), "runs": False}
     assert json.loads(hasys(*args).stdout) == {"members": [n2]}
     join.JoinMarker("token", "number", confirmed=False).write(base_dir / "n2")
@@ -77,11 +77,11 @@ def test_invite_and_member_here_print_json(
 @proves("T39")
 def test_token_admits_one_machine_and_join_is_idempotent(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
     [token] = joinable.invite("n2")
-    args = ("join", token, "--home", tmp_path / "second")
+    args = ("join", token, "--base-dir", tmp_path / "second")
     assert hasys(*args).exit_code == 0
     again = hasys(*args)
     assert (again.exit_code, has_message(again.stdout, "cli_join.joined", node="n2")) == (0, True), again.output
-    other = hasys("join", token, "--home", tmp_path / "third")
+    other = hasys("join", token, "--base-dir", tmp_path / "third")
     assert other.exit_code == 1
     assert has_message(other.stderr, "join_client.token_used")
     assert not (tmp_path / "third").exists()
@@ -93,7 +93,7 @@ def test_interrupted_join_resumes_with_same_token(
 ) -> None:
     """The join is killed after it wrote the directory, either before or after the join server learned of that."""
     [token] = joinable.invite("n2")
-    args = ("join", token, "--home", tmp_path / "second")
+    args = ("join", token, "--base-dir", tmp_path / "second")
     node_dir = tmp_path / "second" / "n2"
 
     class Killed(BaseException):
@@ -131,13 +131,13 @@ def test_full_disk_leaves_no_files_and_token_stays_valid(
 
     with monkeypatch.context() as patched:
         patched.setattr(join, "create_and_sync_file", disk_full)
-        result = hasys("join", token, "--home", tmp_path / "second")
+        result = hasys("join", token, "--base-dir", tmp_path / "second")
     assert (result.exit_code, has_message(result.stderr, "join.save_failed", output="No space left on device")) == (
         1,
         True,
     ), result.output
     assert not (tmp_path / "second").exists()
-    assert hasys("join", token, "--home", tmp_path / "second").exit_code == 0
+    assert hasys("join", token, "--base-dir", tmp_path / "second").exit_code == 0
 
 
 @proves("T40")
@@ -146,7 +146,7 @@ def test_wrong_machine_gets_no_secrets(
 ) -> None:
     [token] = joinable.invite("n2")
     monkeypatch.setattr(join, "filter_local_addresses", lambda addresses: [])
-    result = hasys("join", token, "--home", tmp_path / "second")
+    result = hasys("join", token, "--base-dir", tmp_path / "second")
     assert result.exit_code == 1
     assert has_message(result.stderr, "join.wrong_machine", member="n2", addresses="127.0.0.2")
     assert not (tmp_path / "second").exists()
@@ -160,7 +160,7 @@ def test_large_clock_skew_is_reported_before_download(
     [token] = joinable.invite("n2")
     now = time.time()
     monkeypatch.setattr("hasys.node.membership.join.time.time", lambda: now + skew)
-    result = hasys("join", token, "--home", tmp_path / "second")
+    result = hasys("join", token, "--base-dir", tmp_path / "second")
     assert (result.exit_code, has_message(result.stderr, "join.clock_skew", skew=shown)) == (1, True), result.output
     assert not (tmp_path / "second").exists()
 
@@ -168,7 +168,7 @@ def test_large_clock_skew_is_reported_before_download(
 def test_existing_files_are_not_overwritten(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
     [token] = joinable.invite("n2")
     (tmp_path / "second" / "client").mkdir(parents=True)
-    result = hasys("join", token, "--home", tmp_path / "second")
+    result = hasys("join", token, "--base-dir", tmp_path / "second")
     assert (
         result.exit_code,
         has_message(result.stderr, "join.already_configured", path=tmp_path / "second" / "client"),
@@ -182,9 +182,9 @@ def test_ca_that_leave_has_kept_is_named_and_not_overwritten(
     [token], home = joinable.invite("n2"), tmp_path / "second"
     for name in ("ca", "client"):
         (home / name).mkdir(parents=True)
-    assert has_message(hasys("join", token, "--home", home).stderr, "join.leftover_directory", path=home)
+    assert has_message(hasys("join", token, "--base-dir", home).stderr, "join.leftover_directory", path=home)
     home.rename(tmp_path / "second.old")
-    assert hasys("join", token, "--home", home, "--no-ca").exit_code == 0
+    assert hasys("join", token, "--base-dir", home, "--no-ca").exit_code == 0
 
 
 @proves("T39")
@@ -192,21 +192,21 @@ def test_token_is_revoked_by_newer_token_and_expires_after_an_hour(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     [first], [second] = joinable.invite("n2"), joinable.invite("n2")
-    refused = hasys("join", first, "--home", tmp_path / "second")
+    refused = hasys("join", first, "--base-dir", tmp_path / "second")
     assert (refused.exit_code, has_message(refused.stderr, "join_client.token_expired")) == (1, True)
     invitations = node_invitations.read(joinable.base_dir)
     assert 3590 < invitations.all[-1].ends - node_invitations.uptime() <= node_invitations.TOKEN_LIFETIME_SECONDS
     monkeypatch.setattr(node_invitations, "TOKEN_LIFETIME_SECONDS", 0.0)
     [third] = joinable.invite("n2")
     for token in (second, third):
-        assert has_message(hasys("join", token, "--home", tmp_path / "second").stderr, "join_client.token_expired")
+        assert has_message(hasys("join", token, "--base-dir", tmp_path / "second").stderr, "join_client.token_expired")
 
 
 def test_unknown_token_is_reported(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
     from hasys.api.join.token import create_token
 
     joinable.invite("n2")
-    result = hasys("join", create_token("127.0.0.1", joinable.port), "--home", tmp_path / "second")
+    result = hasys("join", create_token("127.0.0.1", joinable.port), "--base-dir", tmp_path / "second")
     assert (result.exit_code, has_message(result.stderr, "join_client.unknown_token", address="127.0.0.1")) == (
         1,
         True,
@@ -218,7 +218,7 @@ def test_unreachable_join_server_exits_with_3_and_suggests_fix(
 ) -> None:
     from hasys.api.join.token import create_token
 
-    result = hasys("join", create_token("127.0.0.1", joinable.port), "--home", tmp_path / "second")
+    result = hasys("join", create_token("127.0.0.1", joinable.port), "--base-dir", tmp_path / "second")
     assert (result.exit_code, has_message(result.stderr, "join_client.server_restarted")) == (3, True)
 
 
@@ -226,7 +226,7 @@ def test_init_on_member_starts_join_server_and_prints_join_commands(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     nodes = ["--node=n1=127.0.0.1", "--node=n2=240.0.0.2", "--witness=w=240.0.0.3"]
-    result = hasys("init", "--cluster", "shop", *nodes, "--door-port", joinable.port)
+    result = hasys("init", "--cluster", "shop", *nodes, "--join-port", joinable.port)
     assert result.exit_code == 0, result.output
     for name in ("n2", "w"):
         assert any(
@@ -243,14 +243,14 @@ def test_token_is_prompted_for_to_keep_it_out_of_process_list(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     [token] = joinable.invite("n2")
-    result = hasys("join", "--home", tmp_path / "second", text=f"{token}\n")
+    result = hasys("join", "--base-dir", tmp_path / "second", text=f"{token}\n")
     assert (result.exit_code, has_message(result.stdout, "cli_join.joined", node="n2")) == (0, True), result.output
 
 
 def test_concurrent_join_is_refused(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
     [token] = joinable.invite("n2")
     with exclusive_lock(tmp_path, ""):
-        result = hasys("join", token, "--home", tmp_path / "second")
+        result = hasys("join", token, "--base-dir", tmp_path / "second")
     assert (result.exit_code, has_message(result.stderr, "join.already_running")) == (1, True), result.output
 
 
@@ -261,13 +261,13 @@ def test_join_server_dying_midway_is_reported_and_join_can_be_retried(
     save = join.JoinAttempt._save_files
     with monkeypatch.context() as patched:
         patched.setattr(join.JoinAttempt, "_save_files", lambda *args: (save(*args), joinable.kill()))
-        result = hasys("join", token, "--home", tmp_path / "second")
+        result = hasys("join", token, "--base-dir", tmp_path / "second")
     assert result.exit_code == 3, result.output
     assert has_message(result.stderr, "join_client.connection_lost")
-    again = hasys("join", token, "--home", tmp_path / "second")
+    again = hasys("join", token, "--base-dir", tmp_path / "second")
     assert has_message(again.stderr, "join_client.connection_refused")
     [newer] = joinable.invite("n2")
-    assert hasys("join", newer, "--home", tmp_path / "second").exit_code == 0
+    assert hasys("join", newer, "--base-dir", tmp_path / "second").exit_code == 0
 
 
 def test_join_server_inherits_no_descriptors_from_caller(joinable: JoinableCluster) -> None:
@@ -288,7 +288,7 @@ def test_init_without_local_address_writes_nothing_to_etc(hasys: Run, tmp_path: 
 
 def test_init_with_out_prints_start_commands_with_and_without_systemd(hasys: Run, tmp_path: Path) -> None:
     members = "--node=n1=127.0.0.1:21411", "--node=n2=127.0.0.1:21421", "--witness=w=127.0.0.1:21431"
-    output = hasys("init", "--cluster", "shop", *members, "--out", tmp_path / "out").stdout
+    output = hasys("init", "--cluster", "shop", *members, "--save-to", tmp_path / "out").stdout
     for name, verb in (("n1", "node"), ("w", "witness")):
         config = node_paths.CLUSTERS_DIR / "shop" / name / "node.yaml"
         assert f"hasys install --config {config} --start" in output
@@ -298,6 +298,6 @@ def test_init_with_out_prints_start_commands_with_and_without_systemd(hasys: Run
 def test_init_checks_join_port_before_writing(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
     nodes = ("--node=n1=127.0.0.1", "--node=n2=240.0.0.2")
     with socket.create_server(("127.0.0.1", joinable.port)):
-        result = hasys("init", "--cluster", "shop", *nodes, "--door-port", joinable.port)
+        result = hasys("init", "--cluster", "shop", *nodes, "--join-port", joinable.port)
     assert (result.exit_code, has_message(result.stderr, "init.join_port_in_use")) == (1, True), result.output
     assert not (tmp_path / "etc").exists()

@@ -1,4 +1,4 @@
-"""Tests for ``hasys leave``, which reports every obstacle before it changes anything."""
+"""Tests for ``hasys node leave``, which reports every obstacle before it changes anything."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -60,7 +60,7 @@ def test_leave_that_would_harm_cluster_is_refused(
 
 
 def test_leave_on_non_member_is_refused(hasys: Run) -> None:
-    result = hasys("leave", "--yes")
+    result = hasys("node", "leave", "--yes")
     assert (result.exit_code, has_message(result.stderr, "local_member.not_found")) == (1, True), result.output
 
 
@@ -95,10 +95,10 @@ def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(
     cluster: RealCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster.run_ok("apply", "-f", "-", text=GROUP)
-    args = ("leave", "--yes", "--config", cluster.directory / "n2")
+    args = ("node", "leave", "--yes", "--config", cluster.directory / "n2")
     assert has_message(cluster.run_refused(*args), "leave.still_running")
     assert cluster.states().keys() == {"n1", "w"}
-    assert "n2" not in cluster.run_ok("get", "group/web", "-o", "yaml")
+    assert "n2" not in cluster.run_ok("config", "get", "group/web", "-o", "yaml")
     assert (cluster.directory / "n2").exists()
     cluster.kill("n2")
     drop_in_dir = tmp_path / "none" / "hasys-real-n2-agent.service.d"
@@ -118,7 +118,7 @@ def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(
 @pytest.mark.slow
 def specs(cluster: RealCluster) -> dict[tuple[str, str], object]:
     """Return the specs of all objects. Statuses are omitted because they change on their own."""
-    objects = yaml.safe_load_all(cluster.run_ok("get", "all", "-o", "yaml"))
+    objects = yaml.safe_load_all(cluster.run_ok("config", "get", "all", "-o", "yaml"))
     return {(obj["kind"], obj["metadata"]["name"]): obj["spec"] for obj in objects if "spec" in obj}
 
 
@@ -126,13 +126,15 @@ def test_refused_leave_changes_nothing(cluster: RealCluster) -> None:
     cluster.run_ok("apply", "-f", "-", text=GROUP.replace("{name: n1}, ", "").replace("n1: eth0, ", ""))
     before = specs(cluster)
     assert has_message(
-        cluster.run_refused("leave", "--yes", "--config", cluster.directory / "n2"),
+        cluster.run_refused("node", "leave", "--yes", "--config", cluster.directory / "n2"),
         "member_workflow.only_node_of_group",
         group="web",
         node="n2",
     )
     assert specs(cluster) == before
-    assert cluster.run("leave", "--config", cluster.directory / "n2").exit_code == 1, "the command was not confirmed"
+    assert cluster.run("node", "leave", "--config", cluster.directory / "n2").exit_code == 1, (
+        "the command was not confirmed"
+    )
     assert cluster.states().keys() == {"n1", "n2", "w"}
 
 
@@ -154,6 +156,6 @@ spec: {run: {command: [promote]}, standby: {command: [follow]}, standbyNeedsActi
 def test_third_voter_that_the_data_needs_stays_in_its_groups(cluster: RealCluster) -> None:
     cluster.wait_until(lambda: not cluster.run("apply", "-f", "-", text=REPLICA_COMMAND).exit_code, "the cluster level")
     before = specs(cluster)
-    refusal = cluster.run_refused("member", "remove", "n3", "--update-groups")
+    refusal = cluster.run_refused("node", "remove", "n3", "--update-groups")
     assert has_message(refusal, "api.removal_endangers_replica", node="n3")
     assert specs(cluster) == before

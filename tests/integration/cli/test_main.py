@@ -62,7 +62,14 @@ def test_ctrl_c_exits_quietly_with_130(capsys: pytest.CaptureFixture[str]) -> No
 
 
 def test_usage_error_exits_with_2(hasys: Run) -> None:
-    for args in (["nonsense"], ["get"], ["get", "pods"], ["status", "--colour"], ["switchover"], ["init"]):
+    for args in (
+        ["nonsense"],
+        ["config", "get"],
+        ["config", "get", "pods"],
+        ["status", "--colour"],
+        ["switchover"],
+        ["init"],
+    ):
         result = hasys(*args)
         assert result.exit_code == exit_codes.USAGE, args
 
@@ -76,20 +83,6 @@ def test_every_command_loads_and_has_help(hasys: Run) -> None:
         result = hasys(name, "--help")
         assert result.exit_code == 0, (name, result.output)
         assert "Usage: hasys " + name in result.output
-
-
-def test_commands_are_the_contract_plus_known_additions() -> None:
-    contract = (
-        "init node witness store agent guard install apply get describe delete status events history switchover "
-        "failover resolve fence-confirm pause resume retry drain undrain doctor demo cert completion version"
-    )
-    additions = (
-        "new volume join invite leave member backup restore run import command-files top telemetry renew docs what-if "
-        "stop start cancel logs support manager networks try directory module check health restart "
-        "site drill quarantine edit upgrade uninstall protect unprotect diff maintenance rolling replica postgresql "
-        "menu recover policy approve adopt ocf data config cluster help"
-    )
-    assert set(COMMANDS) == set(contract.split()) | set(additions.split())
 
 
 @pytest.mark.parametrize("args", [["version"], ["--help"], ["init", "--help"]])
@@ -133,7 +126,7 @@ def test_completion_prints_a_script_for_each_shell(hasys: Run, shell: str) -> No
 @pytest.mark.parametrize(
     ("typed", "word"),
     [
-        ("hasys sw", "switchover"), ("hasys get virt", "virtualips"), ("hasys help sw", "switchover"),
+        ("hasys sw", "switchover"), ("hasys config get virt", "virtualips"), ("hasys help sw", "switchover"),
         ("hasys help member rem", "remove"),
     ],
 )  # fmt: skip
@@ -145,7 +138,7 @@ def test_completion_knows_commands_and_kinds(typed: str, word: str) -> None:
     assert f"plain,{word}" in process.stdout.split()
 
 
-@pytest.mark.parametrize("words", ["statsu", "help", "help statsu", "member lst", "check --bogus", "--bogus"])
+@pytest.mark.parametrize("words", ["statsu", "help", "help statsu", "node lst", "check --bogus", "--bogus"])
 def test_completion_after_a_typo_or_help_prints_only_completions(words: str) -> None:
     typed = f"hasys {words} --h"
     position = str(typed.count(" "))

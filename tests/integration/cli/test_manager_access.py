@@ -56,7 +56,7 @@ def test_manager_acts_on_behalf_of_user_until_revoked(cluster: RealCluster, tmp_
     cluster.wait_until(
         lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member to report its level"
     )
-    output = cluster.run_ok("manager", "invite", "office", "--door-port", free_port())
+    output = cluster.run_ok("manager", "invite", "office", "--join-port", free_port())
     directory = asyncio.run(join_manager(output.splitlines()[-1], tmp_path / "clusters" / "real"))
 
     async def use_manager() -> None:
@@ -85,7 +85,7 @@ def test_manager_acts_on_behalf_of_user_until_revoked(cluster: RealCluster, tmp_
         cluster.run_ok("manager", "revoke", "office")
 
     asyncio.run(use_manager())
-    assert "김철수 via office" in cluster.run_ok("history")
+    assert "김철수 via office" in cluster.run_ok("events", "--history")
 
 
 def test_manager_learns_remote_site_server_as_last_endpoint(
@@ -114,15 +114,27 @@ def test_user_runs_cli_with_personal_certificate(cluster: RealCluster, tmp_path:
     cluster.wait_until(
         lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member to report its level"
     )
-    cluster.run_ok("cert", "issue", "김철수", "--person", "--ca", cluster.directory / "ca", "--out", tmp_path / "own")
+    cluster.run_ok(
+        "cluster", "cert", "issue", "김철수", "--user", "--ca", cluster.directory / "ca", "--save-to", tmp_path / "own"
+    )
 
     def run_as_user(*args: object) -> Result:
         return cluster.hasys("--context", tmp_path / "own" / "client.yaml", *args)
 
-    for args in (("status",), ("get", "groups"), ("events",), ("history",), ("get", "access"), ("pause", "web")):
+    for args in (
+        ("status",),
+        ("config", "get", "groups"),
+        ("events",),
+        (
+            "events",
+            "--history",
+        ),
+        ("config", "get", "access"),
+        ("maintenance", "on", "--failover-only", "web"),
+    ):
         result = run_as_user(*args)
         assert (result.exit_code, "db" in result.output) == (0, False), result.output
-    refused = run_as_user("pause", "db")
+    refused = run_as_user("maintenance", "on", "--failover-only", "db")
     denial = english(
         "authorization.role_required",
         actor="김철수",
@@ -131,7 +143,7 @@ def test_user_runs_cli_with_personal_certificate(cluster: RealCluster, tmp_path:
         scope=english("authorization.scope_group", group="db"),
     )
     assert (refused.exit_code, refused.stderr) == (1, f"hasys: {denial}\n")
-    assert run_as_user("run", "n1", "--", "id").exit_code == 1
+    assert run_as_user("node", "exec", "n1", "--", "id").exit_code == 1
 
 
 async def _drain(watch: AsyncIterator[object]) -> None:

@@ -42,7 +42,7 @@ def upgraded_cluster() -> Iterator[SimulatedCluster]:
 
 def invite_manager(joinable: JoinableCluster, *args: str) -> str:
     """Invite a manager and return its token."""
-    result = joinable.run("manager", "invite", *args, "--door-port", joinable.port)
+    result = joinable.run("manager", "invite", *args, "--join-port", joinable.port)
     assert result.exit_code == 0, result.output
     return result.stdout.splitlines()[-1]
 
@@ -72,7 +72,7 @@ def test_member_and_manager_tokens_are_not_interchangeable(
     [member_token] = joinable.invite("n2")
     with pytest.raises(Refused, match=pattern("enrollment.member_token", member="n2")):
         asyncio.run(join_manager(member_token, tmp_path / "x"))
-    result = joinable.run("join", invite_manager(joinable), "--home", tmp_path / "y")
+    result = joinable.run("join", invite_manager(joinable), "--base-dir", tmp_path / "y")
     assert (result.exit_code, has_message(result.stderr, "join.manager_token")) == (1, True), result.output
     assert not (tmp_path / "x").exists()
     assert not (tmp_path / "y").exists()
@@ -85,7 +85,7 @@ def test_existing_directory_is_not_overwritten_and_token_stays_valid(
     (tmp_path / "x").mkdir()
     with pytest.raises(Refused, match=pattern("enrollment.directory_exists", directory=tmp_path / "x")):
         asyncio.run(join_manager(token, tmp_path / "x"))
-    result = joinable.run("manager", "join", token, "--out", tmp_path / "z")
+    result = joinable.run("manager", "join", token, "--save-to", tmp_path / "z")
     assert (result.exit_code, (tmp_path / "z" / "client.yaml").is_file()) == (0, True), result.output
 
 
@@ -121,7 +121,7 @@ def test_invite_changes_no_manager_when_join_server_cannot_listen(
     upgraded_cluster: SimulatedCluster, joinable: JoinableCluster
 ) -> None:
     with socket.create_server(("127.0.0.1", joinable.port)):
-        result = joinable.run("manager", "invite", "office", "--door-port", joinable.port)
+        result = joinable.run("manager", "invite", "office", "--join-port", joinable.port)
     assert (result.exit_code, "Address already in use" in result.stderr) == (1, True), result.output
     assert not upgraded_cluster.sent(api.ApplyRequest)
 
@@ -153,7 +153,7 @@ def test_script_grants_only_the_rights_that_it_names(
     options: tuple[str, ...],
     expected: tuple[int, bool],
 ) -> None:
-    result = joinable.run("manager", "invite", "office", *options, "--out", str(tmp_path / "office"))
+    result = joinable.run("manager", "invite", "office", *options, "--save-to", str(tmp_path / "office"))
     assert result.exit_code == 0, result.output
     assert stored_rights(upgraded_cluster, "office") == expected
     assert has_message(result.output, "cli_manager.admin_warning") == ("admin" in options)
@@ -170,7 +170,7 @@ def test_ceiling_changes_without_a_new_certificate_and_revocation_ends_the_grant
     upgraded_cluster: SimulatedCluster, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     assert has_message(joinable.run("manager", "ceiling", "office", "editor").output, "cli_manager.not_enrolled")
-    joinable.run("manager", "invite", "office", "--out", str(tmp_path / "office"))
+    joinable.run("manager", "invite", "office", "--save-to", str(tmp_path / "office"))
     certificate = upgraded_cluster.get("Manager", "office").spec.certificate
     assert has_message(joinable.run("manager", "ceiling", "office", "admin").output, "cli_manager.admin_needs_yes")
     assert stored_rights(upgraded_cluster, "office") == (pb.Access.Operator, False)

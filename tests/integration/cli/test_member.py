@@ -1,4 +1,4 @@
-"""Tests for ``hasys member``, ``backup`` and ``restore`` with real stores that are killed, wiped, added and removed."""
+"""Tests for ``hasys node``, ``backup`` and ``restore`` with real stores that are killed, wiped, added and removed."""
 
 import re
 import subprocess
@@ -28,7 +28,7 @@ def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
 def test_replace_swaps_dead_voter_and_restores_fault_tolerance(cluster: RealCluster) -> None:
     apply_group(cluster, "before")
     cluster.kill("n2")
-    args = ["member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "30s"]
+    args = ["node", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "30s"]
     argv = [sys.executable, "-P", "-m", "hasys", "--context", cluster.directory / "client" / "client.yaml", *args]
     with subprocess.Popen(list(map(str, argv)), stdout=subprocess.PIPE, text=True) as replacing:
         cluster.wait_until((cluster.directory / "n4" / "node.yaml").exists, "the newcomer's folder")
@@ -44,7 +44,7 @@ def test_replace_swaps_dead_voter_and_restores_fault_tolerance(cluster: RealClus
 
 
 def test_replace_removes_no_member_until_replacement_votes_and_is_resumable(cluster: RealCluster) -> None:
-    args = ("member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "100ms")
+    args = ("node", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "100ms")
     result = cluster.run(*args)
     assert result.exit_code == 4
     assert has_message(result.stderr, "member_workflow.not_voting", node="n4", state="Joining")
@@ -65,7 +65,7 @@ def test_replace_changes_nothing_if_its_arguments_are_wrong(cluster: RealCluster
         (("n2", "n4", *n4, "--role", "Witness"), "member_workflow.cannot_take_groups"),
         (("n2", "n4", *n4, "--site", "busan"), "member_workflow.cannot_take_groups"),
     ):
-        assert has_message(cluster.run_refused("member", "replace", *args), code)
+        assert has_message(cluster.run_refused("node", "replace", *args), code)
     assert cluster.states().keys() == {"n1", "n2", "w"}
     assert not (cluster.directory / "n4").exists()
 
@@ -74,9 +74,9 @@ def test_replace_under_the_same_name_warns_that_the_fence_agent_is_kept(cluster:
     fencing = "apiVersion: hasys/v1\nkind: Fencing\nmetadata: {name: n3}\nspec: {agent: fence_dummy}\n"
     cluster.run_ok(*cluster.add_args("n3", "--role", "Observer"))
     cluster.run_ok("apply", "-f", "-", text=fencing)
-    result = cluster.run("member", "replace", "n3", "n3", *cluster.member_options("n3"), "--out", tmp_path / "again")
+    result = cluster.run("node", "replace", "n3", "n3", *cluster.member_options("n3"), "--save-to", tmp_path / "again")
     assert has_message(result.stderr, "member_workflow.fencing_kept", node="n3")
-    assert "fence_dummy" in cluster.run_ok("get", "fencing", "n3", "-o", "yaml")
+    assert "fence_dummy" in cluster.run_ok("config", "get", "fencing", "n3", "-o", "yaml")
 
 
 def test_add_names_groups_that_will_not_use_the_server(cluster: RealCluster) -> None:
@@ -109,13 +109,15 @@ metadata: {name: n1}
 spec: {agent: fence_dummy, nodes: [n2, n3]}
 """
     cluster.run_ok("apply", "-f", "-", text=manifest)
-    assert has_message(cluster.run_refused("member", "remove", "n3"), "api.member_in_group_spec")
-    cluster.run_ok("member", "remove", "n3", "--update-groups")
+    assert has_message(cluster.run_refused("node", "remove", "n3"), "api.member_in_group_spec")
+    cluster.run_ok("node", "remove", "n3", "--update-groups")
     assert "n3" not in cluster.states()
-    assert "n3" not in cluster.run_ok("get", "groups", "-o", "yaml") + cluster.run_ok("get", "fencing", "-o", "yaml")
-    assert "n2" in cluster.run_ok("get", "fencing", "n1", "-o", "yaml")
+    assert "n3" not in cluster.run_ok("config", "get", "groups", "-o", "yaml") + cluster.run_ok(
+        "config", "get", "fencing", "-o", "yaml"
+    )
+    assert "n2" in cluster.run_ok("config", "get", "fencing", "n1", "-o", "yaml")
     assert has_message(
-        cluster.run_refused("member", "remove", "n1", "--update-groups"), "member_workflow.only_node_of_group"
+        cluster.run_refused("node", "remove", "n1", "--update-groups"), "member_workflow.only_node_of_group"
     )
 
 
@@ -128,7 +130,7 @@ def test_voters_are_added_one_at_a_time_and_removed_voter_logs_its_removal(clust
     assert not (cluster.directory / "n5").exists(), "a refused change leaves no folder"
     cluster.start(["n4"])
     cluster.wait_until_voter("n4")
-    output = cluster.run_ok("member", "remove", "n4")
+    output = cluster.run_ok("node", "remove", "n4")
     assert has_message(output, "cli_member.removed", node="n4")
     for name in ("n1", "n2", "w"):
         cluster.wait_until(
@@ -142,7 +144,7 @@ def test_removed_leader_transfers_leadership_first(cluster: RealCluster) -> None
     cluster.start(["n4"])
     cluster.wait_until_voter("n4")
     leader = cluster.leader()
-    cluster.run_ok("member", "remove", leader)
+    cluster.run_ok("node", "remove", leader)
     assert leader not in cluster.states()
     apply_group(cluster, "after", "n1" if leader != "n1" else "n2")
 
@@ -152,7 +154,7 @@ def test_observers_are_added_and_removed_without_voting(cluster: RealCluster) ->
     assert cluster.states()["eye"] == "Observer"
     assert not (cluster.directory / "eye" / "lease.secret").exists(), "it grants nothing"
     cluster.run_ok(*cluster.add_args("ear", "--role", "Observer"))
-    cluster.run_ok("member", "remove", "eye")
+    cluster.run_ok("node", "remove", "eye")
     assert cluster.states().keys() == {"n1", "n2", "w", "ear"}
 
 
@@ -160,9 +162,9 @@ def test_observers_are_added_and_removed_without_voting(cluster: RealCluster) ->
 def test_unsafe_membership_changes_are_refused_with_reason(cluster: RealCluster, hasys: Run, tmp_path: Path) -> None:
     apply_group(cluster, "web", "n2")
     assert has_message(
-        cluster.run_refused("member", "remove", "n2"), "api.member_in_group_spec", group="'web'", node="n2"
+        cluster.run_refused("node", "remove", "n2"), "api.member_in_group_spec", group="'web'", node="n2"
     )
-    assert has_message(cluster.run_refused("member", "remove", "n9"), "api.member_not_found", node="'n9'")
+    assert has_message(cluster.run_refused("node", "remove", "n9"), "api.member_not_found", node="'n9'")
     assert has_message(cluster.run_refused(*cluster.add_args("N4")), "init.invalid_name", name="'N4'")
     assert has_message(
         cluster.run_refused(*cluster.add_args("n2", "--role", "Witness")),
@@ -171,17 +173,17 @@ def test_unsafe_membership_changes_are_refused_with_reason(cluster: RealCluster,
         role="Voter",
         new_role="Witness",
     )
-    taken = ("member", "add", "n4", "--address", cluster.address("n2"), *cluster.member_options("n4")[2:])
+    taken = ("node", "add", "n4", "--address", cluster.address("n2"), *cluster.member_options("n4")[2:])
     assert has_message(
         cluster.run_refused(*taken), "api.member_port_conflict", node="n2", address=cluster.address("n2")
     )
-    assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--out", tmp_path / "o").exit_code == 0
-    foreign = ("member", "add", "n4", "--address", cluster.address("n4"), "--ca", tmp_path / "o" / "ca")
-    assert has_message(cluster.run_refused(*foreign, "--out", cluster.directory), "new_member.foreign_ca")
+    assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--save-to", tmp_path / "o").exit_code == 0
+    foreign = ("node", "add", "n4", "--address", cluster.address("n4"), "--ca", tmp_path / "o" / "ca")
+    assert has_message(cluster.run_refused(*foreign, "--save-to", cluster.directory), "new_member.foreign_ca")
     cluster.kill("n2")
     cluster.wait_until(lambda: cluster.states().get("n2") == "Silent", "n2 is missed")
     for survivor in ("n1", "w"):  # One of them is the leader.
-        output = cluster.run_refused("member", "remove", survivor)
+        output = cluster.run_refused("node", "remove", survivor)
         assert f"cannot remove {survivor}" in output
         assert has_message(output, "raft.would_lose_quorum", count=2)
     assert cluster.states().keys() == {"n1", "n2", "w"}, "nothing of all that changed anything"
@@ -191,7 +193,7 @@ def test_last_voter_cannot_be_removed(hasys: Run, tmp_path: Path) -> None:
     cluster = RealCluster(hasys, tmp_path / "c")
     try:
         cluster.init(["n1"])
-        assert has_message(cluster.run_refused("member", "remove", "n1"), "raft.only_voter", action="remove n1")
+        assert has_message(cluster.run_refused("node", "remove", "n1"), "raft.only_voter", action="remove n1")
     finally:
         cluster.close()
 
@@ -233,10 +235,12 @@ def test_wiped_voter_does_not_count_for_quorum_while_another_is_down(cluster: Re
 def test_backup_is_restored_on_one_member_and_replicated_to_the_others(cluster: RealCluster) -> None:
     apply_group(cluster, "kept")
     file = cluster.directory / "backup"
-    assert has_message(cluster.run_ok("backup", file, "--no-encryption"), "cli_backup.written", cluster="real")
+    assert has_message(
+        cluster.run_ok("cluster", "backup", file, "--no-encryption"), "cli_backup.written", cluster="real"
+    )
     assert file.stat().st_mode & 0o777 == 0o600
     apply_group(cluster, "lost")
-    restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")
+    restore = ("cluster", "restore", file, "--config", cluster.directory / "n1" / "node.yaml")
     assert has_message(cluster.run_refused(*restore), "backup_restore.member_running")
     cluster.kill("n1", "n2", "w")
     assert has_message(cluster.run_refused(*restore), "backup_restore.data_dir_not_empty")

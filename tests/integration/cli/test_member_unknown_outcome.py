@@ -1,4 +1,4 @@
-"""Tests for the files that ``hasys member`` keeps and the messages that it prints when a response is lost."""
+"""Tests for the files that ``hasys node`` keeps and the messages that it prints when a response is lost."""
 
 import asyncio
 import signal
@@ -67,7 +67,7 @@ def membership(monkeypatch: pytest.MonkeyPatch) -> FakeMembership:
 
 
 def run_member(hasys: Run, out: Path, *args: str) -> Result:
-    return hasys("member", *args, "--address", "127.0.0.9", "--ca", out, "--out", out)
+    return hasys("node", *args, "--address", "127.0.0.9", "--ca", out, "--save-to", out)
 
 
 @pytest.mark.parametrize("error", [TimedOut("no answer within 20 s"), Unknown("the answer was lost")])

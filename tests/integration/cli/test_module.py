@@ -29,7 +29,7 @@ from tests.support.cli.simulated_volumes import VolumeSteps, respond_ready
 from tests.support.messages import english, has_message, pattern
 
 ServerCommands = Callable[[], list[tuple[str, str]]]
-INSTALL_MARIADB = ("module", "install", "mariadb", "--set", "address=192.0.2.9/24", "--set", "unit=mariadb.service")
+INSTALL_MARIADB = ("protect", "--module", "mariadb", "--set", "address=192.0.2.9/24", "--set", "unit=mariadb.service")
 
 
 @pytest.fixture(autouse=True)
@@ -69,7 +69,7 @@ def test_missing_package_is_found_before_the_remaining_prompts(
     simulated.nodes.run_command = AsyncMock(return_value=exited(1))
     monkeypatch.setattr("hasys.cli.commands.module.parameters.can_prompt", lambda: True)
     monkeypatch.setattr("hasys.cli.commands.module.parameters.prompt_value", prompt_value)
-    result = hasys("module", "install", module)
+    result = hasys("protect", "--module", module)
     assert (has_message(result.stderr, "module_install.package_missing"), asked) == (True, prompts)
 
 
@@ -83,14 +83,14 @@ def test_install_can_write_manifest_instead_of_applying(
     hasys: Run, simulated: SimulatedCluster, tmp_path: Path
 ) -> None:
     file = tmp_path / "db.yaml"
-    assert hasys(*INSTALL_MARIADB, "--group", "db", "--out", file).exit_code == 0
+    assert hasys(*INSTALL_MARIADB, "--group", "db", "--save-to", file).exit_code == 0
     assert "metadata: {name: db-server, group: db}" in file.read_text()
     assert simulated.sent(api.ApplyRequest) == []
     assert "firstCopy: n2 " in file.read_text()  # The node where the command ran.
 
 
 def test_missing_parameters_are_listed_with_descriptions(hasys: Run) -> None:
-    result = hasys("module", "install", "mirror", "--set", "folder=/srv/app")
+    result = hasys("protect", "--module", "mirror", "--set", "folder=/srv/app")
     assert result.exit_code == 1
     assert "--set unit=...: Service name, for example myapp.service" in result.stderr
     assert "--set address=...: " in result.stderr
@@ -125,7 +125,7 @@ def test_invalid_parameter_is_refused_with_correction(hasys: Run, setting: str, 
 def test_empty_value_of_a_parameter_that_does_not_apply_is_accepted(hasys: Run, tmp_path: Path) -> None:
     """``hasys module test`` passes an empty value for every optional parameter that would be detected."""
     file = tmp_path / "db.yaml"
-    result = hasys(*INSTALL_MARIADB, "--set", "config=local", "--set", "config-file=", "--out", file)
+    result = hasys(*INSTALL_MARIADB, "--set", "config=local", "--set", "config-file=", "--save-to", file)
     assert result.exit_code == 0, result.stderr
     assert "kind: ConfigFile" not in file.read_text()
 
@@ -133,7 +133,7 @@ def test_empty_value_of_a_parameter_that_does_not_apply_is_accepted(hasys: Run, 
 def test_address_given_for_network_parameter_is_refused_with_its_network(hasys: Run) -> None:
     parameters = ("address=192.0.2.9/24", "cluster=15/main", "clients=192.0.2.9/24")
     result = hasys(
-        "module", "install", "postgresql", *(arg for parameter in parameters for arg in ("--set", parameter))
+        "protect", "--module", "postgresql", *(arg for parameter in parameters for arg in ("--set", parameter))
     )
     assert (
         "clients: " + english("format.network_host_bits", text="192.0.2.9/24", network="192.0.2.0/24") in result.stderr
@@ -172,13 +172,16 @@ def test_custom_module_is_created_checked_signed_and_installed(
     assert hasys("module", "new", module_dir).exit_code == 0
     parameters = ("--set", "unit=scada.service", "--set", "folder=/srv/scada", "--set", "address=192.0.2.9/24")
     assert has_message(hasys("module", "check", module_dir, "--times", "0").stdout, "cli_module.valid")
-    packed = hasys("module", "pack", module_dir, "--out", file)
+    packed = hasys("module", "pack", module_dir, "--save-to", file)
     signer = packed.stdout.partition("signed by ")[2].partition("\n")[0]
     assert hasys("module", "show", file).exit_code == 0  # Viewing a module requires no trust.
-    refused = hasys("module", "install", file, *parameters, "--out", tmp_path / "a.yaml")
+    refused = hasys("protect", "--module", file, *parameters, "--save-to", tmp_path / "a.yaml")
     assert has_message(refused.stderr, "cli_module.untrusted_signer", key=signer)
-    assert hasys("module", "install", file, *parameters, "--key", signer, "--out", tmp_path / "a.yaml").exit_code == 0
-    assert hasys("module", "install", file, *parameters, "--out", tmp_path / "b.yaml").exit_code == 0
+    assert (
+        hasys("protect", "--module", file, *parameters, "--key", signer, "--save-to", tmp_path / "a.yaml").exit_code
+        == 0
+    )
+    assert hasys("protect", "--module", file, *parameters, "--save-to", tmp_path / "b.yaml").exit_code == 0
 
 
 @pytest.mark.parametrize(
@@ -336,7 +339,7 @@ def test_service_gets_separate_address_at_remote_site_and_stores_it(
     hasys: Run, simulated: SimulatedCluster, tmp_path: Path
 ) -> None:
     simulated.add_member(Member("dr1", "Observer", ("198.51.100.7",), site="busan", copies=True))
-    result = hasys(*INSTALL_MARIADB, "--group", "db", "--out", tmp_path / "without.yaml")
+    result = hasys(*INSTALL_MARIADB, "--group", "db", "--save-to", tmp_path / "without.yaml")
     assert has_message(
         result.stdout,
         "site_address.add_option",
@@ -346,7 +349,7 @@ def test_service_gets_separate_address_at_remote_site_and_stores_it(
     )
     assert "spec: {address: 192.0.2.9/24, nodes: [n2, n1]}" in (tmp_path / "without.yaml").read_text()
     file = tmp_path / "db.yaml"
-    result = hasys(*INSTALL_MARIADB, "--site-address", "busan=198.51.100.9/24", "--group", "db", "--out", file)
+    result = hasys(*INSTALL_MARIADB, "--site-address", "busan=198.51.100.9/24", "--group", "db", "--save-to", file)
     assert has_message(result.stdout, "site_address.client_hint", site="busan", address="198.51.100.9")
     objects = load([("db.yaml", file.read_text())]).objects
     specs = {obj.virtual_ip.metadata.name: obj.virtual_ip.spec for obj in objects if obj.HasField("virtual_ip")}

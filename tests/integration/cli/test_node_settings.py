@@ -24,7 +24,7 @@ from tests.support.messages import pattern
 @pytest.fixture
 def config(hasys: Run, tmp_path: Path) -> NodeConfig:
     members = ("--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13")
-    assert hasys("init", "--cluster", "c", *members, "--out", tmp_path / "c").exit_code == 0
+    assert hasys("init", "--cluster", "c", *members, "--save-to", tmp_path / "c").exit_code == 0
     path = tmp_path / "c/n1/node.yaml"
     path.write_text(f"{path.read_text()}runDir: {tmp_path / 'run'}  # 주석\n")
     return load(path)
@@ -55,7 +55,7 @@ def test_edit_keeps_comments_and_layout(before: str, values: dict[str, str | Non
 def test_default_timeout_of_the_watchdog_follows_a_long_lease(hasys: Run, tmp_path: Path) -> None:
     members = ("--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13")
     detection = ("--heartbeat-interval", "1s", "--heartbeat-misses", "20")
-    assert hasys("init", "--cluster", "c", *members, *detection, "--out", tmp_path / "c").exit_code == 0
+    assert hasys("init", "--cluster", "c", *members, *detection, "--save-to", tmp_path / "c").exit_code == 0
     path = tmp_path / "c/n1/node.yaml"
     listed = change(load(path), {}, dry_run=True).settings
     path.write_text(f"{path.read_text()}watchdog: {{mode: auto}}\n")

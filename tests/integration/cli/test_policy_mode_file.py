@@ -54,7 +54,7 @@ class Node:
 def node(hasys: Run, tmp_path: Path) -> Node:
     nodes = ("--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12")
     result = hasys(
-        "init", "--cluster", "c", *nodes, "--policy", "arbiter", "--arbiter", "/dev/a", "--out", tmp_path / "c"
+        "init", "--cluster", "c", *nodes, "--policy", "arbiter", "--arbiter", "/dev/a", "--save-to", tmp_path / "c"
     )
     assert result.exit_code == 0, result.output
     return Node(load(tmp_path / "c" / "n1"))
@@ -83,7 +83,7 @@ async def test_node_keeps_its_third_voter_while_the_cluster_has_tokens(
     hasys: Run, tmp_path: Path, record: PolicyRecord, policy: str, absent: str
 ) -> None:
     members = ("--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13")
-    assert hasys("init", "--cluster", "c", *members, "--out", tmp_path / "c").exit_code == 0
+    assert hasys("init", "--cluster", "c", *members, "--save-to", tmp_path / "c").exit_code == 0
     node = Node(load(tmp_path / "c" / "n1"))
     config = await node.follow(record)
     assert (config.members, config.policy, config.absent_voter) == (node.config.members, policy, absent)

@@ -78,7 +78,9 @@ def test_override_reports_unresponsive_guard(hasys: Run, no_quorum: Path) -> Non
     assert has_message(result.stderr, "guard_client.cannot_connect")
 
 
-@pytest.mark.parametrize("command", ["pause web", "switchover web", "drain n1", "apply -f -"])
+@pytest.mark.parametrize(
+    "command", ["maintenance on --failover-only web", "switchover web", "maintenance on --evacuate n1", "apply -f -"]
+)
 def test_other_commands_are_refused_in_one_line_without_quorum(hasys: Run, no_quorum: Path, command: str) -> None:
     group = "apiVersion: hasys/v1\nkind: Group\nmetadata: {name: web}\nspec: {nodes: [{name: n1}]}\n"
     result = hasys(*command.split(), text=group)

@@ -37,7 +37,7 @@ def test_second_server_replaces_the_dead_first_server_after_a_mistyped_address(m
     cluster.wait_until(lambda: cluster.states().get("n1") == "Silent", "n1 is missed")
     invitations.write(cluster.directory, invitations.InvitationList(free_port()))
 
-    command = ("member", "replace", "n1", "n4", "--address")
+    command = ("node", "replace", "n1", "n4", "--address")
     assert cluster.run(*command, cluster.address("typo"), "--timeout", "10ms").exit_code == 4
     machines.join("n4", cluster.run(*command, cluster.address("n4"), "--timeout", "10ms").stdout)
     assert has_message(cluster.run_ok(*command, cluster.address("n4")), "member_workflow.replaced", node="n4")
@@ -58,7 +58,7 @@ def test_first_server_renews_its_own_certificate_and_that_of_the_witness(
         monkeypatch.setattr("hasys.api.join.certificate_channel.SERVER_NAME", "unknown.hasys")
     files = [machines.config(name).with_name(file) for name in ("n1", "w") for file in ("node.crt", "node.key")]
     before = [file.read_bytes() for file in files]
-    machines.cluster.run_ok("cert", "renew", "--member", "w", "--member", "n1")
+    machines.cluster.run_ok("cluster", "cert", "renew", "--member", "w", "--member", "n1")
     assert [file.read_bytes() != old for file, old in zip(files, before, strict=True)] == [
         True,
         True,
@@ -78,8 +78,8 @@ def test_first_server_renews_its_own_certificate_and_that_of_the_witness(
 def test_doctor_warns_until_a_second_server_has_fetched_the_key(machines: Machines, hasys: Run) -> None:
     machines.form("--no-ca")
     assert machines.ca_finding("n2") == ("look", "only on n1")
-    assert has_message(hasys("cert", "fetch-ca", "--config", machines.config("w")).stderr, "ca.wrong_role")
-    result = hasys("cert", "fetch-ca", "--config", machines.config("n2"))
+    assert has_message(hasys("cluster", "cert", "fetch-ca", "--config", machines.config("w")).stderr, "ca.wrong_role")
+    result = hasys("cluster", "cert", "fetch-ca", "--config", machines.config("n2"))
     assert has_message(result.stdout, "cli_cert.ca_copied", node="n1")
     first, second = (machines.root / name / "ca" for name in ("n1", "n2"))
     assert {f.name: (f.read_bytes(), f.stat().st_mode) for f in first.iterdir()} == {
@@ -89,14 +89,26 @@ def test_doctor_warns_until_a_second_server_has_fetched_the_key(machines: Machin
 
     (second / "ca.key").unlink()
     machines.cluster.kill("n1")
-    assert has_message(hasys("cert", "fetch-ca", "--config", machines.config("n2")).stderr, "ca.holder_unreachable")
+    assert has_message(
+        hasys("cluster", "cert", "fetch-ca", "--config", machines.config("n2")).stderr, "ca.holder_unreachable"
+    )
 
 
 @proves("T74")
 def test_key_is_sent_only_to_an_administrator_certificate_on_a_direct_connection(machines: Machines) -> None:
     cluster = machines.cluster
     machines.form()
-    cluster.run_ok("cert", "issue", "kim", "--person", "--ca", cluster.directory / "ca", "--out", machines.root / "kim")
+    cluster.run_ok(
+        "cluster",
+        "cert",
+        "issue",
+        "kim",
+        "--user",
+        "--ca",
+        cluster.directory / "ca",
+        "--save-to",
+        machines.root / "kim",
+    )
     access = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {role: Administrator, person: kim}\n"
     cluster.run_ok("apply", "-f", "-", text=access)
 
@@ -118,20 +130,28 @@ def test_administrator_certificate_of_a_removed_server_is_rejected_until_the_nam
     cluster = machines.cluster
     machines.form()
     cluster.run_ok(
-        "cert", "issue", "admin-kim", "--admin", "--ca", cluster.directory / "ca", "--out", machines.root / "kim"
+        "cluster",
+        "cert",
+        "issue",
+        "admin-kim",
+        "--admin",
+        "--ca",
+        cluster.directory / "ca",
+        "--save-to",
+        machines.root / "kim",
     )
-    cluster.run_ok("member", "remove", "n2")
+    cluster.run_ok("node", "remove", "n2")
     machines.use("n2")
     cluster.wait_until(
-        lambda: has_message(cluster.run("member", "list").stderr, "authentication.removed_server", node="n2"),
+        lambda: has_message(cluster.run("node", "list").stderr, "authentication.removed_server", node="n2"),
         "the certificate of n2 is rejected",
     )
-    assert machines.hasys("--context", machines.root / "kim", "member", "list").exit_code == 0
+    assert machines.hasys("--context", machines.root / "kim", "node", "list").exit_code == 0
 
     cluster.kill("n2")
     shutil.rmtree(machines.root / "n2")
     machines.use("n1")
-    machines.join("n2", cluster.run_ok("member", "add", "n2", "--address", cluster.address("n2")))
+    machines.join("n2", cluster.run_ok("node", "add", "n2", "--address", cluster.address("n2")))
     machines.use("n2")
     cluster.wait_until_voter("n2")
 
@@ -140,7 +160,7 @@ def test_dead_first_server_returns_under_its_name_at_another_address(machines: M
     cluster = machines.cluster
     machines.form("--no-ca")
     machines.use("n2")
-    command = ("member", "replace", "n1", "n1", "--address", cluster.address("new"), "--timeout", "10ms")
+    command = ("node", "replace", "n1", "n1", "--address", cluster.address("new"), "--timeout", "10ms")
     assert has_message(cluster.run_refused(*command), "member_workflow.name_taken", node="n1")
     assert machines.has_ca("n2"), "the command copies the key if this server lacks it"
     cluster.kill("n1")
@@ -156,7 +176,7 @@ def test_dead_first_server_returns_under_its_name_at_another_address(machines: M
 
 def test_undo_removes_an_unused_cluster_from_one_machine_after_the_other(machines: Machines, hasys: Run) -> None:
     machines.form()
-    undo = ("init", "--undo", "--yes", "--out")
+    undo = ("init", "--undo", "--yes", "--save-to")
     assert has_message(hasys(*undo, machines.root / "n1").stderr, "init_undo.still_running")
     for name in ("n1", "n2", "w"):  # The last two find no leader.
         machines.cluster.kill(name)
@@ -173,6 +193,6 @@ def test_undo_refuses_a_cluster_with_groups_even_without_a_leader(machines: Mach
     cluster.run_ok("apply", "-f", "-", text=GROUP.format(name="web", node="n1"))
     for name, stopped in (("n1", ()), ("w", ("n1",)), ("n1", ())):
         cluster.kill(*stopped)
-        result = hasys("init", "--undo", "--yes", "--out", machines.root / name)
+        result = hasys("init", "--undo", "--yes", "--save-to", machines.root / name)
         assert has_message(result.stderr, "init_undo.has_groups", names="web")
         assert machines.config(name).exists()

@@ -35,14 +35,14 @@ class Survivor:
         self.hasys, self.root = hasys, root
         self.cluster = cluster = RealCluster(hasys, root / "n1")
         nodes = [f"--node={name}={cluster.address(name)}" for name in ("n1", "n2")]
-        cluster.run_ok("init", "--cluster", "real", *nodes, "--policy", "safe", "--out", cluster.directory)
+        cluster.run_ok("init", "--cluster", "real", *nodes, "--policy", "safe", "--save-to", cluster.directory)
         cluster.start(["n1"])
-        self.join("old", cluster.run_ok("invite", "n2", "--door-port", free_port()))
+        self.join("old", cluster.run_ok("node", "invite", "n2", "--join-port", free_port()))
         cluster.wait_until_voter("n2")
 
     def join(self, machine: str, output: str) -> None:
         token = re.findall(r"hasys join (\S+)", output)[-1]
-        result = self.hasys("join", token, "--home", self.root / machine, "--no-ca")
+        result = self.hasys("join", token, "--base-dir", self.root / machine, "--no-ca")
         assert result.exit_code == 0, result.output
         with (self.root / machine / "n2" / "node.yaml").open("a") as settings:
             settings.write(f"runDir: {self.root / machine / 'run'}\n")
@@ -57,7 +57,7 @@ class Survivor:
         self.cluster.start(["n1"])
 
     def replace(self, machine: str, *options: str, names: tuple[str, str] = ("n2", "n2")) -> Result:
-        return self.cluster.run("member", "replace", *names, "--address", self.cluster.address(machine), *options)
+        return self.cluster.run("node", "replace", *names, "--address", self.cluster.address(machine), *options)
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def test_peer_is_replaced_only_when_it_is_off_and_cannot_return(survivor: Surviv
     assert has_message(survivor.replace("new", "--yes", names=("n2", "n3")).stderr, "peer_replacement.same_name")
     assert has_message(survivor.replace("new").stderr, "cli_failover.not_confirmed")
     (tmp_path / "n1" / "n1" / "data" / "last-known").touch()  # The agent writes this file once there is a leader.
-    assert has_message(cluster.run("invite", "n2").stderr, "cli_member.invite_without_quorum")
+    assert has_message(cluster.run("node", "invite", "n2").stderr, "cli_member.invite_without_quorum")
     assert read_key_generation(tmp_path / "n1" / "n1" / "node.crt") == 0
 
     survivor.join("new", survivor.replace("new", "--yes", "--timeout", "1ms").stdout)
@@ -90,21 +90,21 @@ def test_peer_is_replaced_only_when_it_is_off_and_cannot_return(survivor: Surviv
 
     survivor.start("old")
     cluster.wait_until((tmp_path / "old" / "n2" / "data" / "replaced").exists, "the old machine knows")
-    stale = survivor.hasys("--context", tmp_path / "old" / "client", "member", "list")
+    stale = survivor.hasys("--context", tmp_path / "old" / "client", "node", "list")
     assert has_message(stale.stderr, "authentication.replaced_server")
     cluster.processes.pop("old").wait()
     old_settings = tmp_path / "old" / "n2" / "node.yaml"
     assert has_message(
         survivor.hasys("doctor", "--config", old_settings, "-o", "json").stdout, "key_generation.replaced"
     )
-    left = survivor.hasys("leave", "--config", old_settings, "--yes")
+    left = survivor.hasys("node", "leave", "--config", old_settings, "--yes")
     assert left.exit_code == 0, left.output
 
     cluster.run_ok(
-        "cert", "renew", tmp_path / "new" / "n2", tmp_path / "new" / "client", "--ca", tmp_path / "n1" / "ca"
+        "cluster", "cert", "renew", tmp_path / "new" / "n2", tmp_path / "new" / "client", "--ca", tmp_path / "n1" / "ca"
     )
     assert read_key_generation(tmp_path / "new" / "n2" / "node.crt") == 1
-    assert survivor.hasys("--context", tmp_path / "new" / "client", "member", "list").exit_code == 0
+    assert survivor.hasys("--context", tmp_path / "new" / "client", "node", "list").exit_code == 0
 
 
 @pytest.mark.parametrize(("heard_for", "is_refused"), [(0.5, False), (math.inf, True)])

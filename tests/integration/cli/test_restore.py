@@ -1,4 +1,4 @@
-"""Test ``hasys backup`` and ``hasys restore`` with real stores, without moving any directory by hand."""
+"""Test ``hasys cluster backup`` and ``hasys cluster restore`` with real stores, and move no directory by hand."""
 
 import shutil
 from collections.abc import Iterator
@@ -30,14 +30,14 @@ def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
 def test_one_file_restores_the_state_and_lost_keys(cluster: RealCluster, tmp_path: Path) -> None:
     apply_group(cluster, "kept")
     file, bare, home = tmp_path / "shop.backup", tmp_path / "bare.backup", cluster.directory
-    cluster.run_ok("backup", file, "--no-encryption")
-    cluster.run_ok("backup", bare, "--no-keys", "--no-encryption")
+    cluster.run_ok("cluster", "backup", file, "--no-encryption")
+    cluster.run_ok("cluster", "backup", bare, "--no-keys", "--no-encryption")
     names = {entry.path for entry in decode_backup(file.read_bytes()).header.files}
     assert {"ca/ca.key", "ca/lease.secret", "client/client.key", "n1/node.yaml", "n1/node.key"} <= names
     assert b"PRIVATE KEY" not in bare.read_bytes()
     apply_group(cluster, "lost")
-    restore = ("restore", "--home", home, "--yes", "--node")
-    rejoin = {name: ("restore", "--rejoin", "--config", home / name / "node.yaml") for name in ("n2", "w")}
+    restore = ("cluster", "restore", "--base-dir", home, "--yes", "--node")
+    rejoin = {name: ("cluster", "restore", "--rejoin", "--config", home / name / "node.yaml") for name in ("n2", "w")}
     assert has_message(cluster.run_refused(*restore, "n1", file), "backup_restore.member_running")
     assert has_message(cluster.run_ok(*rejoin["w"]), "restore.already_rejoined")
 
@@ -64,17 +64,17 @@ def test_one_file_restores_the_state_and_lost_keys(cluster: RealCluster, tmp_pat
 @pytest.mark.slow
 def test_member_that_the_backup_lacks_can_replace_one_that_stays_dead(cluster: RealCluster, tmp_path: Path) -> None:
     file, home = tmp_path / "shop.backup", cluster.directory
-    cluster.run_ok("backup", file, "--no-encryption")
+    cluster.run_ok("cluster", "backup", file, "--no-encryption")
     cluster.run_ok(*cluster.add_args("n4"))
     cluster.start(["n4"])
     cluster.wait_until_voter("n4")
     cluster.kill("n1", "n2", "n4", "w")
-    restored = cluster.run("restore", file, "--home", home, "--yes", "--node", "n1")
+    restored = cluster.run("cluster", "restore", file, "--base-dir", home, "--yes", "--node", "n1")
     assert has_message(restored.stderr, "cli_restore.lost_members", names="n4")
     cluster.start(["n1"])
     cluster.wait_until(lambda: cluster.states().get("n1") == "Leader", "the restored member leads alone")
 
-    rejoin = ("restore", "--rejoin", "--config", home / "n4" / "node.yaml")
+    rejoin = ("cluster", "restore", "--rejoin", "--config", home / "n4" / "node.yaml")
     assert has_message(cluster.run_refused(*rejoin), "restore.member_not_in_backup", node="n4")
     (home / "n4").rename(tmp_path / "n4")  # All members share one directory here, and the command creates a new n4.
     cluster.run_ok(*cluster.add_args("n4"))
@@ -83,7 +83,7 @@ def test_member_that_the_backup_lacks_can_replace_one_that_stays_dead(cluster: R
     cluster.run_ok(*rejoin)
     cluster.start(["n4"])
     cluster.wait_until_voter("n4")
-    cluster.run_ok("member", "replace", "n2", "n4", *cluster.member_options("n4"))
+    cluster.run_ok("node", "replace", "n2", "n4", *cluster.member_options("n4"))
     assert cluster.states() == {"n1": "Leader", "n4": "Follower", "w": "Joining"}
 
 
@@ -99,11 +99,13 @@ def test_encrypted_backup_needs_its_passphrase(cluster: RealCluster, tmp_path: P
     file, right, wrong, short = (tmp_path / name for name in ("shop.backup", "right", "wrong", "short"))
     for path, text in ((right, "correct horse battery\n"), (wrong, "another passphrase"), (short, "short")):
         path.write_text(text)
-    assert has_message(cluster.run_refused("backup", file, "--passphrase-file", short), "backup_file.short_passphrase")
-    cluster.run_ok("backup", file, "--passphrase-file", right)
+    assert has_message(
+        cluster.run_refused("cluster", "backup", file, "--passphrase-file", short), "backup_file.short_passphrase"
+    )
+    cluster.run_ok("cluster", "backup", file, "--passphrase-file", right)
     assert b"PRIVATE KEY" not in file.read_bytes()
 
-    restore = ("restore", file, "--ca-only", "--home", tmp_path / "new")
+    restore = ("cluster", "restore", file, "--ca-only", "--base-dir", tmp_path / "new")
     assert has_message(cluster.run_refused(*restore), "backup_file.encrypted")
     assert has_message(cluster.run_refused(*restore, "--passphrase-file", wrong), "backup_file.wrong_passphrase")
     cluster.run_ok(*restore, "--passphrase-file", right)
@@ -118,12 +120,21 @@ def test_backup_asks_for_a_passphrase_on_a_terminal(
 ) -> None:
     monkeypatch.setattr("hasys.cli.backup_passphrase.is_interactive", lambda: True)
     file, line = tmp_path / "shop.backup", " 서버 밖에 보관하는 긴 암호 문구\n"
-    cluster.run_ok("backup", file, text=2 * line)
+    cluster.run_ok("cluster", "backup", file, text=2 * line)
     assert b"PRIVATE KEY" not in file.read_bytes()
 
     (tmp_path / "passphrase").write_text(line, "utf-8")
     for home, options in (("typed", []), ("read", ["--passphrase-file", tmp_path / "passphrase"])):
-        result = hasys("restore", file, "--ca-only", "--home", tmp_path / home, *options, text="" if options else line)
+        result = hasys(
+            "cluster",
+            "restore",
+            file,
+            "--ca-only",
+            "--base-dir",
+            tmp_path / home,
+            *options,
+            text="" if options else line,
+        )
         assert result.exit_code == 0, result.output
         assert (tmp_path / home / "ca/ca.key").read_bytes() == (cluster.directory / "ca/ca.key").read_bytes()
 

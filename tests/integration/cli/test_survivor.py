@@ -92,7 +92,9 @@ def test_last_of_three_prevails_over_two_members_that_return_together(cluster: R
     cluster.wait_until_voter("w")
     create_group(cluster, "after")
     cluster.kill("n2")
-    cluster.wait_until(lambda: "alone" in cluster.run("get", "groups").stdout, "the others have the survivor's state")
+    cluster.wait_until(
+        lambda: "alone" in cluster.run("config", "get", "groups").stdout, "the others have the survivor's state"
+    )
 
 
 def let_two_survivors_meet(cluster: RealCluster) -> None:
@@ -108,7 +110,7 @@ def let_two_survivors_meet(cluster: RealCluster) -> None:
 
     cluster.start(["n2"])
     cluster.wait_until(
-        lambda: "hasys cluster site yield NODE" in cluster.run("site", "yield").stderr, "the two have met"
+        lambda: "hasys cluster site yield NODE" in cluster.run("cluster", "site", "yield").stderr, "the two have met"
     )
 
 
@@ -118,7 +120,7 @@ def test_idle_survivor_awaits_the_other_after_a_restart_until_it_is_confirmed_of
         cluster.kill("n1")
         cluster.start(["n1"])
         cluster.wait_until_voter("n1")
-        return cluster.run_ok("site", "confirm", "--yes")
+        return cluster.run_ok("cluster", "site", "confirm", "--yes")
 
     let_two_survivors_meet(cluster)
     cluster.kill("n2")
@@ -128,10 +130,10 @@ def test_idle_survivor_awaits_the_other_after_a_restart_until_it_is_confirmed_of
 
 def test_operator_chooses_between_two_survivors(cluster: RealCluster) -> None:
     let_two_survivors_meet(cluster)
-    cluster.wait_until(lambda: cluster.run("site", "yield", "n1", "--yes").exit_code == 0, "n1 yields")
+    cluster.wait_until(lambda: cluster.run("cluster", "site", "yield", "n1", "--yes").exit_code == 0, "n1 yields")
     restart_without_log(cluster, "n1")
     cluster.wait_until_voter("n1")
-    groups = cluster.run_ok("get", "groups")
+    groups = cluster.run_ok("config", "get", "groups")
     assert [name in groups for name in ("before", "first", "second")] == [True, True, False]
 
 
@@ -142,7 +144,8 @@ def test_single_returning_member_does_not_vote_but_can_continue_in_turn(cluster:
     cluster.kill("n1")
     backup = cluster.directory / "backup"
     cluster.wait_until(
-        lambda: cluster.run("backup", backup, "--no-encryption").exit_code == 0, "a backup without a majority"
+        lambda: cluster.run("cluster", "backup", backup, "--no-encryption").exit_code == 0,
+        "a backup without a majority",
     )
     assert "before" in {obj.group.metadata.name for obj in parse_state(decode_backup(backup.read_bytes())).objects}
     cluster.kill("n2")
@@ -154,9 +157,9 @@ def test_single_returning_member_does_not_vote_but_can_continue_in_turn(cluster:
     assert cluster.states() == {"n1": "Joining", "n2": "Leader", "w": "Joining"}
     cluster.kill("n1", "n2")
     survivor.continue_alone(plan(cluster, "n1"))
-    assert "alone" in cluster.run_ok("get", "groups")
+    assert "alone" in cluster.run_ok("config", "get", "groups")
 
-    cluster.run_ok("member", "remove", "w")
+    cluster.run_ok("node", "remove", "w")
     cluster.run_ok(*cluster.add_args("n3"))
     cluster.start(["n3"])
     cluster.wait_until_voter("n3")
@@ -178,5 +181,5 @@ def test_member_that_has_just_given_up_its_log_continues_from_it(cluster: RealCl
     assert not read_local_log(load(cluster.directory / "n1")).groups
 
     survivor.continue_alone(plan(cluster, "n1"))
-    assert "before" in cluster.run_ok("get", "groups")
+    assert "before" in cluster.run_ok("config", "get", "groups")
     cluster.wait_until(lambda: not (data / "history.fallback").exists(), "the archived log is no longer offered")

@@ -33,7 +33,7 @@ class Manager:
 
     def __init__(self, cluster: RealCluster, directory: Path, ceiling: str) -> None:
         self.join_port = str(free_port())
-        invite = ("manager", "invite", "office", "--ceiling", ceiling, "--yes", "--door-port", self.join_port)
+        invite = ("manager", "invite", "office", "--ceiling", ceiling, "--yes", "--join-port", self.join_port)
         self._context = load_context(asyncio.run(join_manager(cluster.run_ok(*invite).splitlines()[-1], directory)))
         self._cluster = cluster
         cluster.wait_until(self._is_known_to_n2, "n2 to apply the enrollment")
@@ -94,36 +94,36 @@ def test_task_runs_only_after_approval_below_the_ceiling_admin(cluster: RealClus
         )
     with pytest.raises(NotFound):
         manager.get("kim", task)
-    assert task.id in cluster.run_ok("approve")
-    unconfirmed = cluster.run("approve", task.id)
+    assert task.id in cluster.run_ok("manager", "approve")
+    unconfirmed = cluster.run("manager", "approve", task.id)
     assert unconfirmed.exit_code == 1
     assert "  | metadata: {name: web}\n" in unconfirmed.stdout
     assert english("cli_approve.title", title="web\\x1b[2J") in unconfirmed.stdout
     assert manager.get("lee", task).state == "WaitingForApproval"
 
-    assert "web" in cluster.run_ok("approve", task.id.upper(), "--yes").splitlines()[-1]
+    assert "web" in cluster.run_ok("manager", "approve", task.id.upper(), "--yes").splitlines()[-1]
     assert manager.get("lee", task).state == "Succeeded"
     assert "lee via office, approved by admin" in cluster.run_ok("events", "-o", "json")
     assert b"kind: Group" not in (cluster.directory / "n2/data/tasks" / task.id / "task").read_bytes()
-    assert task.id in cluster.run_refused("approve", task.id, "--yes")
+    assert task.id in cluster.run_refused("manager", "approve", task.id, "--yes")
 
     rejected = manager.submit("lee", "delete", "group", "web", approval=True)
-    cluster.run_ok("approve", rejected.id, "--reject")
+    cluster.run_ok("manager", "approve", rejected.id, "--reject")
     assert manager.get("lee", rejected).state == "Cancelled"
-    assert "zzzzzz" in cluster.run_refused("approve", "zzzzzz")
+    assert "zzzzzz" in cluster.run_refused("manager", "approve", "zzzzzz")
 
     secret = {"approval": True, "secrets": {"passphrase-file": b"open sesame"}}
     with pytest.raises(Invalid):
         manager.submit("lee", "run", "sh", **secret)
     export = manager.submit("lee", "data", "backup", "web", "--repository=/mnt/nas", **secret)
-    review = cluster.run("approve", export.id).stdout
+    review = cluster.run("manager", "approve", export.id).stdout
     assert english("cli_approve.exports_data") in " ".join(review.split())
     assert "sesame" not in f"{review}{export}{manager.get('lee', export)}"
     assert b"sesame" not in (cluster.directory / "n2/data/tasks" / export.id / "task").read_bytes()
 
     cluster.kill("n1", "w")
     cluster.wait_until(lambda: '"quorum": true' not in cluster.run("status", "-o", "json").stdout, "the quorum loss")
-    cluster.run_ok("approve", manager.submit("lee", "version", approval=True).id, "--yes")
+    cluster.run_ok("manager", "approve", manager.submit("lee", "version", approval=True).id, "--yes")
 
 
 def test_administrator_task_starts_at_once_and_outlives_the_store(cluster: RealCluster, tmp_path: Path) -> None:
@@ -147,7 +147,7 @@ def test_administrator_task_starts_at_once_and_outlives_the_store(cluster: RealC
 
     assert backup.HasField("join_command")
     assert not backup.join_command
-    invite = ("invite", "w", "--door-port", manager.join_port)
+    invite = ("node", "invite", "w", "--join-port", manager.join_port)
     invited = manager.wait("kim", manager.submit("kim", *invite, elevated=True, language="ko"))
     assert invited.join_command.startswith("hasys join "), invited.errors
     assert f"  {invited.join_command}\n" in invited.output
@@ -158,7 +158,7 @@ def test_administrator_task_starts_at_once_and_outlives_the_store(cluster: RealC
     waiting = manager.submit("lee", "data", "backups", approval=True, secrets={"passphrase-file": b"open sesame"})
     cluster.kill("n2")
     cluster.start(["n2"])
-    cluster.wait_until(lambda: cluster.run("approve").stderr == "", "n2 to respond")
+    cluster.wait_until(lambda: cluster.run("manager", "approve").stderr == "", "n2 to respond")
     assert manager.get("lee", waiting).state == "Expired", "a task must not run without its secrets"
     assert manager.get("kim", cancelled).state == "Running"
     manager.call("kim", "Cancel", api.TaskRequest(node="n2", id=cancelled.id))

@@ -32,6 +32,6 @@ def test_reason_typed_in_legacy_encoding_is_decoded(hasys: Run, simulated: Simul
     simulated.apply(WEB_MANIFEST)
     raw_argument = os.fsdecode("점검".encode("euc_kr"))
     assert decode_argument(None, None, raw_argument) == "점검"
-    hasys("pause", "web", "--reason", raw_argument)
-    hasys("pause", "web", "--reason", "점검")
+    hasys("maintenance", "on", "--failover-only", "web", "--reason", raw_argument)
+    hasys("maintenance", "on", "--failover-only", "web", "--reason", "점검")
     assert [operation.spec.reason for operation in simulated.operations()] == ["점검", "점검"]

@@ -31,7 +31,7 @@ def store(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
     """Run the store of n1, the only voter, with the group web. Neither n1's guard nor the observer n2 is running."""
     out = tmp_path / "c"
     members = ("--node", f"n1=127.0.0.1:{free_port()}", "--observer", "n2=127.0.0.2")
-    assert hasys("init", "--cluster", "demo", *members, "--out", out).exit_code == 0
+    assert hasys("init", "--cluster", "demo", *members, "--save-to", out).exit_code == 0
     monkeypatch.setenv("HASYS_CONTEXT", str(out / "client" / "client.yaml"))
     with (tmp_path / "log").open("wb") as log:
         command = [*hasys_command(), "store", "run", "--config", str(out / "n1" / "node.yaml")]
@@ -61,11 +61,15 @@ def test_forced_failover_needs_typed_confirmation_and_results_are_shown(
             terminal.expect("Yes: n2")
             terminal.press(DOWN + DOWN + ENTER)
             terminal.expect(english("top.type_to_confirm", name="web"))
-            assert "failover" not in hasys("history", "web").stdout, "nothing is done before the confirmation"
+            assert "failover" not in hasys("events", "--history", "web").stdout, (
+                "nothing is done before the confirmation"
+            )
             terminal.press(typed + ENTER)
             terminal.expect(english("cli.not_confirmed") if typed != "web" else "failover of web to n2 failed")
         terminal.expect(english("placement.node_cannot_take", node="n2", group="web", reason=""))
-        assert has_message(hasys("history", "web").stdout, "placement.node_cannot_take", node="n2", group="web")
+        assert has_message(
+            hasys("events", "--history", "web").stdout, "placement.node_cannot_take", node="n2", group="web"
+        )
         terminal.press("\t")
         terminal.expect("Drain/undrain")
         terminal.press("d")

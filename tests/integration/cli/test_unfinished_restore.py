@@ -1,4 +1,4 @@
-"""Tests for the status after ``hasys restore --all-members`` has stopped a member and died."""
+"""Tests for the status after ``hasys cluster restore --all-members`` has stopped a member and died."""
 
 import asyncio
 import json
@@ -20,7 +20,7 @@ from tests.support.store.backups import config, make_backup
 
 __all__ = ["config"]
 
-REMEDY = "hasys restore /root/demo.backup"
+REMEDY = "hasys cluster restore /root/demo.backup"
 ADVICE = "hasys cluster restore /root/demo.backup"
 
 

@@ -39,7 +39,7 @@ def test_init_names_everything_that_is_missing_and_writes_nothing(hasys: Run, tm
     assert has_message(result.stderr, "doctor.no_pidfd")
     assert has_message(result.stderr, "doctor.cgroup_not_mounted")
     assert not (tmp_path / "etc").exists()
-    assert hasys(*command, "--out", tmp_path / "out").exit_code == 0
+    assert hasys(*command, "--save-to", tmp_path / "out").exit_code == 0
 
 
 def test_only_a_witness_can_join(
@@ -47,11 +47,11 @@ def test_only_a_witness_can_join(
 ) -> None:
     node_token, witness_token = joinable.invite("n2", "w")
     request.getfixturevalue("unsupported")
-    result = hasys("join", node_token, "--home", tmp_path / "second")
+    result = hasys("join", node_token, "--base-dir", tmp_path / "second")
     assert (result.exit_code, has_message(result.stderr, "doctor.no_pidfd")) == (1, True)
     assert not (tmp_path / "second").exists()
     assert (joinable.base_dir / "n2" / "node.key").exists()
-    assert hasys("join", witness_token, "--home", tmp_path / "third").exit_code == 0
+    assert hasys("join", witness_token, "--base-dir", tmp_path / "third").exit_code == 0
 
 
 @pytest.mark.parametrize(("member", "expected"), [("n1", {"kernel", "cgroup v2"}), ("w", set())])

@@ -62,7 +62,7 @@ def tls_server(directory: Path, *, http2: bool = True) -> Iterator[str]:
 @pytest.fixture
 def foreign_dir(hasys: Run, tmp_path: Path) -> Path:
     out = tmp_path / "foreign"
-    assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--out", out).exit_code == 0
+    assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--save-to", out).exit_code == 0
     return out
 
 
@@ -136,7 +136,7 @@ def test_expired_certificate_is_detected_without_server(
 ) -> None:
     monkeypatch.setattr(pki, "LEAF_LIFETIME", -datetime.timedelta(hours=1))
     out = tmp_path / "old"
-    assert hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--out", out).exit_code == 0
+    assert hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--save-to", out).exit_code == 0
     diagnosis = diagnose_unreachable(load_context(out / "client"))
     assert has_message(diagnosis, "cli_connection.certificate_expired")
     assert "hasys cluster cert renew" in diagnosis

@@ -142,7 +142,7 @@ def test_nonlocal_bind_is_suggested_when_proxy_cannot_listen_on_standby(
 
 
 def test_address_of_another_machine_is_reported(hasys: Run, tmp_path: Path) -> None:
-    hasys("init", "--cluster", "c", "--node", "n1=192.0.2.77", "--out", tmp_path / "c")
+    hasys("init", "--cluster", "c", "--node", "n1=192.0.2.77", "--save-to", tmp_path / "c")
     assert host_checks.check_node_addresses_present(load(tmp_path / "c" / "n1")).state == BAD
 
 
@@ -189,7 +189,7 @@ def test_arbiter_disk_is_read_and_its_problems_are_reported(hasys: Run, tmp_path
     disk.write_bytes(bytes(arbiter_disk.MIN_DISK_BYTES))
     result = hasys(
         "init", "--cluster", "c", "--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--policy", "arbiter",
-        "--arbiter", disk, "--out", out,
+        "--arbiter", disk, "--save-to", out,
     )  # fmt: skip
     assert result.exit_code == 0, result.output
     config = load(out / "n1")
@@ -218,7 +218,7 @@ def test_arbiter_disk_is_read_and_its_problems_are_reported(hasys: Run, tmp_path
 def test_arbiter_policy_without_valid_disk_is_refused_on_load(
     hasys: Run, tmp_path: Path, line: str, message: str
 ) -> None:
-    hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--out", tmp_path / "c")
+    hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--save-to", tmp_path / "c")
     file = tmp_path / "c" / "n1" / "node.yaml"
     file.write_text(file.read_text().replace("policy: safe", "policy: arbiter\n" + line))
     with pytest.raises(ConfigRefused, match=re.escape(f"arbiter: {message}")):

@@ -48,7 +48,7 @@ def run_hasys(*args):
 @pytest.fixture
 def config(tmp_path):
     members = ("--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--witness", "w=127.0.0.3")
-    assert run_hasys("init", "--cluster", "shop", *members, "--out", str(tmp_path / "shop")).returncode == 0
+    assert run_hasys("init", "--cluster", "shop", *members, "--save-to", str(tmp_path / "shop")).returncode == 0
     config = tmp_path / "shop" / "n1" / "node.yaml"
     config.write_text(f"{config.read_text()}\nrunDir: {tmp_path}/run\n")
     return config

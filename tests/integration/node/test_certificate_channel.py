@@ -55,7 +55,7 @@ class Members:
     def __init__(self, hasys: Run, root: Path) -> None:
         network, self.root, self.original = free_subnet(), root, root / "original"
         options = [f"--{'witness' if n == 'w' else 'node'}={n}={network}.{i}" for i, n in enumerate(NAMES, 1)]
-        assert hasys("init", "--cluster", "shop", *options, "--out", self.original).exit_code == 0
+        assert hasys("init", "--cluster", "shop", *options, "--save-to", self.original).exit_code == 0
         for name in NAMES:
             for part in (name,) if name == "w" else (name, "ca", "client"):
                 shutil.copytree(self.original / part, root / name / part)
@@ -202,7 +202,7 @@ def test_expired_member_finds_issuers_that_its_node_yaml_lacks(members: Members)
 
 
 def test_ca_directory_of_another_cluster_is_never_changed(members: Members, hasys: Run) -> None:
-    hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--out", members.root / "other")
+    hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--save-to", members.root / "other")
     key = shutil.copytree(members.root / "other/ca", members.root / "w/ca") / "ca.key"
     before, new = key.read_bytes(), CaDirectory(members.ca).current().create_successor().issued
     grant = channel.Grant(channel.SIGN, new.certificate_pem.decode(), ca_key=new.key_pem.decode())

@@ -53,7 +53,7 @@ def test_each_warning_stage_and_each_renewal_is_reported_once(
 
 @pytest.fixture
 def config(hasys: Run, tmp_path: Path) -> NodeConfig:
-    hasys("init", "--cluster", "shop", "--node", "n1=192.0.2.1", "--out", str(tmp_path / "c"))
+    hasys("init", "--cluster", "shop", "--node", "n1=192.0.2.1", "--save-to", str(tmp_path / "c"))
     loaded = load(tmp_path / "c" / "n1")
     loaded.data_dir.mkdir()
     return replace(loaded, run_dir=tmp_path / "run")

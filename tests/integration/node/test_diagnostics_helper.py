@@ -91,7 +91,7 @@ def node_config_path(tmp_path: Path) -> Path:
         "--witness",
         "w=127.0.0.3",
     ]
-    command = [sys.executable, "-P", "-m", "hasys", *args, "--out", str(tmp_path / "made")]
+    command = [sys.executable, "-P", "-m", "hasys", *args, "--save-to", str(tmp_path / "made")]
     subprocess.run(command, check=True, capture_output=True)
     file = tmp_path / "made" / "n1" / "node.yaml"
     with file.open("a") as settings:

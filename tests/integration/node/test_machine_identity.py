@@ -37,7 +37,7 @@ class FakeMachine:
 def config(hasys: Run, tmp_path: Path) -> NodeConfig:
     hasys(
         "init", "--cluster", "shop", "--node", "n1=192.0.2.1,198.51.100.1", "--node", "n2=192.0.2.2", "--witness",
-        "w=192.0.2.3", "--out", str(tmp_path / "c"),
+        "w=192.0.2.3", "--save-to", str(tmp_path / "c"),
     )  # fmt: skip
     (tmp_path / "run").mkdir()
     return replace(load(tmp_path / "c" / "n1"), run_dir=tmp_path / "run")

@@ -260,7 +260,7 @@ def test_reinstalled_package_prints_command_to_start_existing_member(
     hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes = ["--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13"]
-    assert hasys("init", "--cluster", "shop", *nodes, "--out", tmp_path / "base/shop").exit_code == 0
+    assert hasys("init", "--cluster", "shop", *nodes, "--save-to", tmp_path / "base/shop").exit_code == 0
     monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path / "base")
     monkeypatch.setattr(upgrade_restart, "filter_local_addresses", lambda addresses: "192.0.2.12" in addresses)
     assert "--start" not in hasys("renew", "--unit-dir", unit_dir).output

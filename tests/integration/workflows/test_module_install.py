@@ -286,7 +286,7 @@ def test_installation_is_completed_once_its_copy_on_a_volume_may_be_final(
     install = VolumeInstall(servers, monkeypatch, tmp_path)
     install.run(interrupted="commit")
     assert (GROUP in servers.objects, (install.volume / "rows").read_text()) == (True, "first")
-    assert install.remedies[-1].startswith("hasys module install")
+    assert install.remedies[-1].startswith("hasys protect --module")
 
 
 def test_service_never_resumes_in_its_directory_beside_a_final_copy(

@@ -52,7 +52,7 @@ class TwoSiteWorld(World):
                 self.idle_states[name, self.time_ns()] = node.name, cells(node.disk.tree)
 
     def _check_reported_time(self, node: Node) -> None:
-        """Check that a replica has all that the primary had at the time that ``hasys site recover`` would report."""
+        """Check that a replica has all that the primary had at the time that ``cluster site recover`` would report."""
         metadata = node.metadata_dir.current.metadata
         async_receiver = node.receiver and node.receiver.async_receiver
         if not node.up or not async_receiver or async_receiver.is_applying or metadata.joining:

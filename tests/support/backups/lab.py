@@ -28,7 +28,7 @@ class LabBackups:
 
     def configure(self, **settings: object) -> None:
         """Apply ``spec.backup``. Without ``every``, there is no schedule."""
-        stored = json.loads(self.cluster.hasys("get", "group", self.group, "-o", "json"))
+        stored = json.loads(self.cluster.hasys("config", "get", "group", self.group, "-o", "json"))
         backup = {"repository": str(self.path), "secrets": self.group, "every": "0s", **settings}
         metadata = {"name": self.group, "labels": stored["metadata"].get("labels", {})}
         spec = {**stored["spec"], "backup": backup}
@@ -36,7 +36,7 @@ class LabBackups:
 
     def take(self, node: str) -> Snapshot:
         command = backup_steps.back_up(self.group).command
-        self.cluster.hasys("run", node, "--", *command, timeout=90)
+        self.cluster.hasys("node", "exec", node, "--", *command, timeout=90)
         return self.snapshots()[-1]
 
     def snapshots(self) -> list[Snapshot]:

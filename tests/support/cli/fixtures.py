@@ -46,7 +46,7 @@ def cluster_dir(hasys: Run, tmp_path: Path) -> Path:
     """Return the ``hasys init`` output directory of a cluster with two nodes and a witness, all on loopback."""
     out = tmp_path / "cluster"
     nodes = ["--node", "n1=127.0.0.1:21411", "--node", "n2=127.0.0.1:21421", "--witness", "w=127.0.0.1:21431"]
-    result = hasys("init", "--cluster", "demo", *nodes, "--out", out)
+    result = hasys("init", "--cluster", "demo", *nodes, "--save-to", out)
     assert result.exit_code == 0, result.output
     return out
 

@@ -11,7 +11,7 @@ spec: {{nodes: [{{name: {node}}}], failover: {{mode: Manual}}}}
 
 
 def group_names(cluster: RealCluster) -> set[str]:
-    return {line.split()[0] for line in cluster.run_ok("get", "groups").splitlines()[1:]}
+    return {line.split()[0] for line in cluster.run_ok("config", "get", "groups").splitlines()[1:]}
 
 
 def apply_group(cluster: RealCluster, name: str, node: str = "n1") -> None:

@@ -20,12 +20,12 @@ class JoinableCluster:
     def __init__(self, hasys: Run, base_dir: Path, port: int, kill: Callable[[], None]) -> None:
         self._hasys, self.base_dir, self.port, self.kill = hasys, base_dir, port, kill
         nodes = [f"--node=n{i}=127.0.0.{i}:21411" for i in (1, 2)]
-        result = hasys("init", "--cluster", "demo", *nodes, "--witness=w=127.0.0.3:21411", "--out", base_dir)
+        result = hasys("init", "--cluster", "demo", *nodes, "--witness=w=127.0.0.3:21411", "--save-to", base_dir)
         assert result.exit_code == 0, result.output
 
     def invite(self, *names: str) -> list[str]:
         """Invite the named members and return their join tokens."""
-        result = self.run("invite", *names, "--door-port", self.port)
+        result = self.run("node", "invite", *names, "--join-port", self.port)
         assert result.exit_code == 0, result.output
         return re.findall(r"hasys join (\S+)", result.stdout)
 

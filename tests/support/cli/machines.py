@@ -22,7 +22,7 @@ class Machines:
         self.hasys, self.root = hasys, root
         self.cluster = cluster = RealCluster(hasys, root / "n1")
         members = [f"--{'witness' if n == 'w' else 'node'}={n}={cluster.address(n)}" for n in ("n1", "n2", "w")]
-        cluster.run_ok("init", "--cluster", "real", *members, "--out", cluster.directory)
+        cluster.run_ok("init", "--cluster", "real", *members, "--save-to", cluster.directory)
         cluster.start(["n1"])
         cluster.wait_until(lambda: cluster.run("status").exit_code != 3, "n1 responds")
 
@@ -32,7 +32,7 @@ class Machines:
     def join(self, name: str, output: str, *options: str) -> Result:
         """Join a machine with the token that ``output`` has for it, and start its store."""
         result = self.hasys(
-            "join", re.findall(rf"on {name}: +hasys join (\S+)", output)[-1], "--home", self.root / name, *options
+            "join", re.findall(rf"on {name}: +hasys join (\S+)", output)[-1], "--base-dir", self.root / name, *options
         )
         assert result.exit_code == 0, result.output
         with self.config(name).open("a") as settings:
@@ -41,7 +41,7 @@ class Machines:
         return result
 
     def form(self, *n2_options: str) -> None:
-        tokens = self.cluster.run_ok("invite", "n2", "w", "--door-port", free_port())
+        tokens = self.cluster.run_ok("node", "invite", "n2", "w", "--join-port", free_port())
         self.join("n2", tokens, *n2_options)
         self.join("w", tokens)
         for name in ("n2", "w"):

@@ -39,7 +39,7 @@ class RealCluster:
     def init(self, stores: Sequence[str] = STORES) -> None:
         """Run ``hasys init``, start all stores and wait until the first leader has created the nodes."""
         options = [w for n in stores for w in ("--witness" if n == "w" else "--node", f"{n}={self.address(n)}")]
-        self.run_ok("init", "--cluster", "real", *options, *self.init_options, "--out", self.directory)
+        self.run_ok("init", "--cluster", "real", *options, *self.init_options, "--save-to", self.directory)
         self.start(stores)
         self.wait_until(lambda: self.states().get("n1") in ("Leader", "Follower"), "a leader")
         self.wait_until(lambda: self.run("config", "get", "node", *stores).exit_code == 0, "the objects of the nodes")
@@ -87,15 +87,15 @@ class RealCluster:
 
     def add_args(self, name: str, *args: object) -> tuple[object, ...]:
         """Return the command-line arguments that add the member."""
-        return ("member", "add", name, *self.member_options(name), *args)
+        return ("node", "add", name, *self.member_options(name), *args)
 
     def member_options(self, name: str) -> tuple[object, ...]:
         """Return the options that give a new member's address, its CA and its output directory."""
-        return ("--address", self.address(name), "--ca", self.directory / "ca", "--out", self.directory)
+        return ("--address", self.address(name), "--ca", self.directory / "ca", "--save-to", self.directory)
 
     def states(self) -> dict[str, str]:
-        """Return the member states from ``hasys member list``, or an empty dictionary if no server responds."""
-        result = self.run("member", "list", "-o", "json")
+        """Return the member states from ``hasys node list``, or an empty dictionary if no server responds."""
+        result = self.run("node", "list", "-o", "json")
         return {m["name"]: m["state"] for m in json.loads(result.stdout)["members"]} if result.exit_code == 0 else {}
 
     def leader(self) -> str:

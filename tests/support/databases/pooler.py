@@ -65,7 +65,7 @@ class PooledCluster:
         return self.cluster.wait_settled("db", timeout=TIMEOUT_SECONDS)
 
     def events(self, reason: str) -> list[dict[str, Any]]:
-        events = json.loads(self.cluster.hasys("get", "events", "-o", "json"))["items"]
+        events = json.loads(self.cluster.hasys("config", "get", "events", "-o", "json"))["items"]
         return [event for event in events if event["reason"] == reason]
 
     def count_transactions(self) -> int:

@@ -71,7 +71,7 @@ def backed_up_database(
         cluster.wait_ready()
         manifest, first = lab.record.data / "db.yaml", cluster.machine("n1")
         first.run("pg_ctlcluster", database.version(), "main", "start", timeout=120)
-        create = cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest), "--apply")
+        create = cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--save-to", str(manifest), "--apply")
         first.run("env", f"HOME={first.disk}", *create, timeout=120)
         cluster.apply(manifest.read_text())  # A no-op that makes the lab monitor these resources.
         result = BackedUpDatabase(cluster, f"{CONNINFO} passfile={first.disk}/.pgpass", repository)

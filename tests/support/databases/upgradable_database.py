@@ -75,7 +75,7 @@ class UpgradableDatabase:
     def quarantine(self, node: str) -> list[Path]:
         """Return the directories of a node's quarantine entries."""
         config = str(self.cluster.folder / node / "node.yaml")
-        listed = self.cluster.on_node(node, "quarantine", "list", "-o", "json", "--config", config)
+        listed = self.cluster.on_node(node, "data", "quarantine", "list", "-o", "json", "--config", config)
         return [Path(entry["location"]) for entry in json.loads(listed.stdout)]
 
     def query_quarantine(self, node: str, entry: Path, statement: str) -> str:

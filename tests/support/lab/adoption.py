@@ -1,4 +1,4 @@
-"""Run ``hasys adopt`` on a lab machine, and interrupt it in a chosen phase."""
+"""Run ``hasys protect --from`` on a lab machine, and interrupt it in a chosen phase."""
 
 import json
 import os
@@ -41,7 +41,7 @@ def create_cluster(lab: Lab, nodes: tuple[str, ...] = ("n1", "n2"), policy: str 
 
 def run_adopt(cluster: Cluster, node: str, product: str, *options: str) -> subprocess.CompletedProcess[str]:
     """Run the command to its end, and return the result whatever its exit status."""
-    command = cluster.machine(node).command(*cluster.command("adopt", product, *options))
+    command = cluster.machine(node).command(*cluster.command("protect", "--from", product, *options))
     return subprocess.run(
         command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False, stdin=subprocess.DEVNULL
     )
@@ -58,8 +58,10 @@ def interrupt(
     cluster: Cluster, node: str, product: str, phase: int, fault: Callable[[], object], *options: str
 ) -> None:
     """Run the command until it announces its ``phase``-th phase, from 0. Then kill it and inject the fault."""
-    machine, lines = cluster.machine(node), PHASE_LINES["--revert" in options][phase:]
-    command = machine.command("env", "PYTHONUNBUFFERED=1", *cluster.command("adopt", product, "--yes", *options))
+    machine, lines = cluster.machine(node), PHASE_LINES["--undo" in options][phase:]
+    command = machine.command(
+        "env", "PYTHONUNBUFFERED=1", *cluster.command("protect", "--from", product, "--yes", *options)
+    )
     with subprocess.Popen(
         command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as process:
@@ -87,7 +89,7 @@ def _read_command_line(pid: int) -> bytes:
 
 def phases(cluster: Cluster) -> set[str]:
     """Return the phases of the adoptions of all groups."""
-    listed = json.loads(cluster.hasys("get", "groups", "-o", "json"))
+    listed = json.loads(cluster.hasys("config", "get", "groups", "-o", "json"))
     groups = listed if isinstance(listed, list) else listed.get("items", [listed])
     return {group["status"].get("adoption", {}).get("phase", "") for group in groups}
 
@@ -101,4 +103,4 @@ def wait_final_phase(cluster: Cluster) -> str:
 def hand_back(cluster: Cluster, node: str, product: str) -> None:
     """Run the reversal, unless an interrupted one has already deleted the groups."""
     if phases(cluster):
-        adopt(cluster, node, product, "--revert")
+        adopt(cluster, node, product, "--undo")

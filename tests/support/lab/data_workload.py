@@ -47,7 +47,7 @@ class Workload:
         for name in cluster.nodes:
             database.install(cluster.machine(name))
         cluster.wait_ready(STEP_TIMEOUT_SECONDS)
-        new = command_line("new", "postgresql", "--address", f"{DATABASE_ADDRESS}/24", "--out", f"{data}/db.yaml")
+        new = command_line("new", "postgresql", "--address", f"{DATABASE_ADDRESS}/24", "--save-to", f"{data}/db.yaml")
         first.run("env", f"HOME={first.disk}", *new, timeout=STEP_TIMEOUT_SECONDS)
         apply(
             f"{(data / 'db.yaml').read_text()}\n"

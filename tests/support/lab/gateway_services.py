@@ -139,7 +139,9 @@ class DatabaseService(Service):
         for name in cluster.nodes:
             postgresql_versions.install(cluster.machine(name), starts=name == "n1")
         manifest = str(lab.record.data / "db.yaml")
-        command = cluster.command("new", "postgresql", "--address", f"{self.address}/24", "--out", manifest, "--apply")
+        command = cluster.command(
+            "new", "postgresql", "--address", f"{self.address}/24", "--save-to", manifest, "--apply"
+        )
         first.run("env", f"HOME={first.disk}", *command, timeout=WAIT_SECONDS)
         passwords = shutil.copy(first.disk / ".pgpass", lab.record.data / "pgpass")  # The disk of n1 may fail.
         self.client = Writer(lab, self.address, passwords)

@@ -309,7 +309,7 @@ class PatroniLab:
         return output
 
     def revert(self) -> None:
-        adoption.adopt(self.cluster, "n1", "patroni", "--revert")
+        adoption.adopt(self.cluster, "n1", "patroni", "--undo")
         self.wait_managed_by_patroni()
         self.assert_no_trace_of_hasys()
 

@@ -137,10 +137,10 @@ class Pair:
         assert self.writer is None or self.writer.lost() == 0
 
     def replace_arguments(self, node: str, host: int, *options: str) -> tuple[str, ...]:
-        return ("member", "replace", node, node, "--address", f"10.77.0.{host},10.78.0.{host}", *options)
+        return ("node", "replace", node, node, "--address", f"10.77.0.{host},10.78.0.{host}", *options)
 
     def start_replacement(self, node: str, host: int, *options: str) -> tuple[subprocess.Popen[bytes], str]:
-        """Start ``hasys member replace`` on the survivor, and return its process and the token that it prints."""
+        """Start ``hasys node replace`` on the survivor, and return its process and the token that it prints."""
         survivor = self.machines[peer_of(node)]
         output = self.lab.record.data / "replace.out"
         output.write_text("")
@@ -153,7 +153,7 @@ class Pair:
         return process, found[2].split()[1]
 
     def finish_replacement(self, process: subprocess.Popen[bytes]) -> str:
-        """Wait until ``hasys member replace`` has succeeded, and return its output."""
+        """Wait until ``hasys node replace`` has succeeded, and return its output."""
         self.wait(lambda: process.poll() is not None, "the end of the replacement")
         output = (self.lab.record.data / "replace.out").read_text()
         assert process.returncode == 0, output
@@ -178,7 +178,7 @@ class Pair:
         self, machine: Machine, node: str, token: str, before_start: Callable[[Path], None] = lambda _: None
     ) -> None:
         """Run ``hasys join`` on a machine, and start hasys there as systemd would."""
-        result = run_hasys(machine, ("join", token, "--home", str(self.home(machine))))
+        result = run_hasys(machine, ("join", token, "--base-dir", str(self.home(machine))))
         assert result.status == 0, result.err
         self.machines[node] = machine
         before_start(self.home(machine) / node / "node.yaml")
@@ -242,7 +242,7 @@ def running_pair(
         cluster.apply(replicated_directory.manifest(exclude=["local"], bothMayWrite=policy == "alone-allowed"))
         if has_database:
             first = cluster.machine("n1")
-            args = ("--address", f"{DATABASE_ADDRESS}/24", "--out", str(lab.record.data / "db.yaml"), "--apply")
+            args = ("--address", f"{DATABASE_ADDRESS}/24", "--save-to", str(lab.record.data / "db.yaml"), "--apply")
             first.run("env", f"HOME={first.disk}", *cluster.command("new", "postgresql", *args), timeout=120)
             cluster.wait_running("db", timeout=WAIT_SECONDS)
             pair.writer = Writer(lab, DATABASE_ADDRESS, first.disk / ".pgpass")

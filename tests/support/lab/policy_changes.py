@@ -52,7 +52,9 @@ class ChangingCluster:
         for name in self.cluster.nodes:
             postgresql_versions.install(self.cluster.machine(name), starts=name == "n1")
         first, out = self.cluster.machine("n1"), str(self.lab.record.data / "db.yaml")
-        command = self.cluster.command("new", "postgresql", "--address", f"{DATABASE_VIP}/24", "--out", out, "--apply")
+        command = self.cluster.command(
+            "new", "postgresql", "--address", f"{DATABASE_VIP}/24", "--save-to", out, "--apply"
+        )
         first.run("env", f"HOME={first.disk}", *command, timeout=120)
         return Writer(self.lab, DATABASE_VIP, first.disk / ".pgpass", patient=patient_writer)
 
@@ -61,7 +63,7 @@ class ChangingCluster:
         """Register a third member, and write its directory."""
         options = ("--role", role, "--address", f"10.77.0.{THIRD_HOST},10.78.0.{THIRD_HOST}")
         folder = self.cluster.folder
-        self.cluster.hasys("member", "add", name, *options, "--ca", str(folder / "ca"), "--out", str(folder))
+        self.cluster.hasys("node", "add", name, *options, "--ca", str(folder / "ca"), "--save-to", str(folder))
 
     def start_third(self, name: str, role: str) -> None:
         config = str(self.cluster.folder / name / "node.yaml")

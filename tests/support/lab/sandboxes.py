@@ -10,7 +10,9 @@ from tests.support.lab.instrumented import Cluster
 
 def client_command(cluster: Cluster, node: str, group: str, *argv: str) -> list[str]:
     config = f"{CONFIG_VARIABLE}={cluster.folder / node / 'node.yaml'}"
-    return cluster.machine(node).command("env", config, *cluster.command("drill", group, "--exec", "--", *argv))
+    return cluster.machine(node).command(
+        "env", config, *cluster.command("doctor", "drill", group, "--exec", "--", *argv)
+    )
 
 
 def run_client(cluster: Cluster, node: str, group: str, *argv: str, feed: str = "") -> subprocess.CompletedProcess[str]:

@@ -58,9 +58,9 @@ def node_states(status: Status, *names: str) -> set[str]:
 
 
 def recover_site(cluster: Cluster, *args: str, at: str = "dr1") -> str:
-    """Run ``hasys site recover``, and return its error output, or an empty string if it succeeded."""
+    """Run ``hasys cluster site recover``, and return its error output, or an empty string if it succeeded."""
     config = str(cluster.folder / at / "node.yaml")
-    result = cluster.on_node(at, "site", "recover", "--config", config, "--yes", *args)
+    result = cluster.on_node(at, "cluster", "site", "recover", "--config", config, "--yes", *args)
     return result.stderr if result.returncode else ""
 
 
@@ -70,8 +70,8 @@ def dns_name_manifest(server: NameServer) -> str:
 
 
 def move_site(cluster: Cluster, site: str, active: str, leader: str = "") -> None:
-    """Run ``hasys site move`` from the client machine, and assert that the group runs on ``active``."""
-    output = cluster.hasys("site", "move", site, "--yes", timeout=120.0)
+    """Run ``hasys cluster site move`` from the client machine, and assert that the group runs on ``active``."""
+    output = cluster.hasys("cluster", "site", "move", site, "--yes", timeout=120.0)
     assert has_message(output, "cli_site_move.done")
     status = cluster.wait(lambda s: runs(s, GROUP, active), 10, f"the group to run on {active}")
     assert leader in ("", status["cluster"]["leader"])

@@ -111,7 +111,7 @@ class PromotableService:
 
     def describe(self) -> str:
         """Return what helps to understand a failure."""
-        commands = (("events", "--limit", "60"), ("get", "ocf", "-o", "yaml"))
+        commands = (("events", "--limit", "60"), ("config", "get", "ocf", "-o", "yaml"))
         results = [self.cluster.on_node(self._any_node(), *command) for command in commands]
         return "\n".join(result.stdout.partition("notifications:")[0] + result.stderr for result in results)
 

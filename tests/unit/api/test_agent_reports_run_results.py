@@ -1,4 +1,4 @@
-"""Test reports of ``hasys run`` results: only for the node's own running command, once, and bounded in size."""
+"""Test reports of ``hasys node exec`` results: only for the node's own running command, once, and bounded in size."""
 
 import pytest
 

@@ -28,7 +28,7 @@ def test_uninstall_removes_only_the_units_and_only_if_confirmed(
     unit = tmp_path / "hasys-demo-n1.service"
     unit.touch()
     files = sorted(cluster_dir.rglob("*"))
-    result = hasys("uninstall", "--unit-dir", tmp_path, *options, text=answer)
+    result = hasys("node", "uninstall", "--unit-dir", tmp_path, *options, text=answer)
     assert (result.exit_code, unit.exists()) == ((0, False) if is_removed else (1, True)), result.output
     assert sorted(cluster_dir.rglob("*")) == files
 
@@ -40,7 +40,7 @@ def test_uninstall_mentions_majority_and_membership_only_on_a_member(
     monkeypatch.setattr("hasys.util.systemd.is_running", lambda: False)
     monkeypatch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=not is_member))
     (tmp_path / "hasys-demo-n1.service").touch()
-    result = hasys("uninstall", "--config", cluster_dir / "n1/node.yaml", "--unit-dir", tmp_path, text="y\n")
+    result = hasys("node", "uninstall", "--config", cluster_dir / "n1/node.yaml", "--unit-dir", tmp_path, text="y\n")
     assert result.exit_code == 0, result.output
     assert has_message(result.stderr, "cli_uninstall.confirm") == is_member
     assert has_message(result.stderr, "cli_uninstall.confirm_removed") != is_member
@@ -58,15 +58,15 @@ def test_upgrade_restarts_only_outdated_processes(hasys: Run, monkeypatch: pytes
     member = SimpleNamespace(config=SimpleNamespace(name="n1"))
     monkeypatch.setattr(upgrade_restart, "find_installed_members", lambda *args: [member])
     monkeypatch.setattr(upgrade_restart, "restart_member_after_upgrade", restart)
-    result = hasys("upgrade", "-o", "json", *["--dry-run"] * dry_run)
+    result = hasys("node", "upgrade", "-o", "json", *["--dry-run"] * dry_run)
     assert json.loads(result.stdout) == {"replaced": {"n1": ["store"]}}
     assert calls == [{"needed": True, "dry_run": dry_run}]
 
 
 def test_upgrade_refuses_a_group_and_the_hidden_removal_of_renew(hasys: Run, tmp_path: Path) -> None:
-    result = hasys("upgrade", "--unit-dir", tmp_path, "web")
+    result = hasys("node", "upgrade", "--unit-dir", tmp_path, "web")
     assert (result.exit_code, has_message(result.stderr, "cli_upgrade.unexpected_argument")) == (2, True)
-    assert hasys("upgrade", "--unit-dir", tmp_path, "--remove").exit_code == 2
+    assert hasys("node", "upgrade", "--unit-dir", tmp_path, "--remove").exit_code == 2
 
 
 @pytest.mark.parametrize("is_member", [True, False])

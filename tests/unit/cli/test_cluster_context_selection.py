@@ -35,7 +35,7 @@ def test_context_can_come_from_a_process_substitution(hasys: Run, tmp_path: Path
         with open(writer, "w") as pipe:
             pipe.write(f"servers: ['127.0.0.1:1']\ntls: {{ca: {tmp_path}/own.crt}}\n")
         for _ in range(2):  # A command reads its context for each connection, and again to explain a failure.
-            assert f"{tmp_path}/own.crt" in hasys("get", "groups", "--context", f"/dev/fd/{reader}").stderr
+            assert f"{tmp_path}/own.crt" in hasys("config", "get", "groups", "--context", f"/dev/fd/{reader}").stderr
 
 
 def test_context_is_not_guessed_when_machine_has_two_clusters(hasys: Run) -> None:

@@ -1,4 +1,4 @@
-"""Test ``hasys diff``, and the question before a planned move to a node that differs."""
+"""Test ``hasys doctor diff``, and the question before a planned move to a node that differs."""
 
 import asyncio
 import json
@@ -25,7 +25,7 @@ from tests.support.messages import english
 
 SUMMARY = "n2 differs in file:/etc/a (port 81 on n2, 80 on n1)"
 WARNING = english("cli_move.differences", group="web", node="n2", summary=SUMMARY)
-MOVES = [("switchover", "web"), ("drain", "n1")]
+MOVES = [("switchover", "web"), ("maintenance", "on", "--evacuate", "n1")]
 
 
 def report_facts(cluster: SimulatedCluster, node: str, port: str, limit: str) -> None:
@@ -60,13 +60,13 @@ def web(simulated: SimulatedCluster, monkeypatch: pytest.MonkeyPatch) -> Simulat
 def differing(hasys: Run, web: SimulatedCluster) -> SimulatedCluster:
     """Return a cluster in which n2 has a breaking difference and an accepted one."""
     report_facts(web, "n2", "81", "5")
-    assert hasys("diff", "web", "--accept", "limit:x", "--reason", "small").exit_code == 0
+    assert hasys("doctor", "diff", "web", "--accept", "limit:x", "--reason", "small").exit_code == 0
     web.requests.clear()
     return web
 
 
 def test_table_lists_differences_with_advice(hasys: Run, differing: SimulatedCluster) -> None:
-    assert [" ".join(line.split()) for line in hasys("diff", "web").stdout.splitlines()] == [
+    assert [" ".join(line.split()) for line in hasys("doctor", "diff", "web").stdout.splitlines()] == [
         "NODE SEVERITY KEY DIFFERENCE",
         "n2 Breaking file:/etc/a port 81 on n2, 80 on n1",
         "n2 Accepted limit:x 5 on n2, 9 on n1; accepted by admin: small",
@@ -75,8 +75,8 @@ def test_table_lists_differences_with_advice(hasys: Run, differing: SimulatedClu
 
 
 def test_json_has_the_documented_fields(hasys: Run, differing: SimulatedCluster) -> None:
-    output = json.loads(hasys("diff", "web", "--json").stdout)
-    assert output == json.loads(hasys("diff", "web", "-o", "json").stdout)
+    output = json.loads(hasys("doctor", "diff", "web", "-o", "json").stdout)
+    assert output == json.loads(hasys("doctor", "diff", "web", "-o", "json").stdout)
     assert list(output) == ["group", "active", "compared", "omitted", "unreported", "differences"]
     assert output["differences"][0] == {
         "key": "file:/etc/a", "node": "n2", "severity": "Breaking", "message": "port 81 on n2, 80 on n1",
@@ -85,12 +85,12 @@ def test_json_has_the_documented_fields(hasys: Run, differing: SimulatedCluster)
 
 
 def test_node_without_a_report_is_not_called_identical(hasys: Run, web: SimulatedCluster) -> None:
-    assert hasys("diff", "web").stdout.strip() == english("cli_diff.unreported", names="n2")
+    assert hasys("doctor", "diff", "web").stdout.strip() == english("cli_diff.unreported", names="n2")
 
 
 def test_accept_all_accepts_what_was_listed(hasys: Run, differing: SimulatedCluster) -> None:
     listed = differing.complete(differing.connect().differences("web")).differences[0]
-    assert hasys("diff", "web", "--accept-all", "--reason", "ok").exit_code == 0
+    assert hasys("doctor", "diff", "web", "--accept-all", "--reason", "ok").exit_code == 0
     expected = api.AcceptDifferencesRequest(group="web", keys={"file:/etc/a": listed.fingerprint}, reason="ok")
     assert differing.sent(api.AcceptDifferencesRequest) == [expected]
     stored = differing.get("Group", "web").status.comparison.acceptances
@@ -99,7 +99,7 @@ def test_accept_all_accepts_what_was_listed(hasys: Run, differing: SimulatedClus
 
 def test_accept_and_revoke_cannot_be_combined(hasys: Run, differing: SimulatedCluster) -> None:
     assert (
-        hasys("diff", "web", "--accept", "a", "--revoke", "b").exit_code,
+        hasys("doctor", "diff", "web", "--accept", "a", "--revoke", "b").exit_code,
         differing.sent(api.AcceptDifferencesRequest),
     ) == (2, [])
 
@@ -163,7 +163,7 @@ def test_move_asks_about_a_change_that_was_not_reported_yet(
 
 
 def test_list_has_a_change_that_was_not_reported_yet(hasys: Run, outdated: SimulatedCluster) -> None:
-    result = hasys("diff", "web")
+    result = hasys("doctor", "diff", "web")
     assert ("port 81 on n2, 80 on n1" in result.stdout, result.stderr) == (True, "")
 
 
@@ -175,14 +175,14 @@ def test_fix_plans_for_a_change_that_was_not_reported_yet(
 
     monkeypatch.setattr("hasys.cli.commands.diff._is_interactive", lambda: False)
     monkeypatch.setattr("hasys.features.protect.commands.diff_fix.plan_repair", refuse)
-    assert "file:/etc/a" in hasys("diff", "web", "--fix", "--yes").stderr
+    assert "file:/etc/a" in hasys("doctor", "diff", "web", "--fix", "--yes").stderr
 
 
 def test_scripts_do_not_wait_for_a_comparison(
     hasys: Run, outdated: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("hasys.cli.commands.diff._is_interactive", lambda: False)
-    assert (hasys("diff", "web").exit_code, hasys("switchover", "web", "--yes").exit_code) == (0, 0)
+    assert (hasys("doctor", "diff", "web").exit_code, hasys("switchover", "web", "--yes").exit_code) == (0, 0)
     assert len(outdated.operations()) == 1
 
 
@@ -204,11 +204,11 @@ def test_move_proceeds_with_a_warning_if_the_comparison_hangs(hasys: Run, outdat
 def test_older_agent_causes_no_message_and_no_event(hasys: Run, outdated: SimulatedCluster) -> None:
     outdated.nodes.run_command = lambda node, command: asyncio.sleep(0, exited(2))
     history = hasys("events").stdout
-    result = hasys("diff", "web")
+    result = hasys("doctor", "diff", "web")
     assert (result.exit_code, result.stderr, hasys("events").stdout) == (0, "", history)
 
 
 def test_missing_permission_causes_no_message(hasys: Run, outdated: SimulatedCluster) -> None:
     outdated.fail_requests(Refused("not allowed"), api.CreateOperationRequest)
-    result = hasys("diff", "web")
+    result = hasys("doctor", "diff", "web")
     assert (result.exit_code, result.stderr) == (0, "")

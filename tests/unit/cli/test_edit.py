@@ -1,4 +1,4 @@
-"""Tests for ``hasys edit`` with the real API and store."""
+"""Tests for ``hasys config edit`` with the real API and store."""
 
 import os
 import stat
@@ -40,7 +40,7 @@ def edit(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> Edit:
         monkeypatch.setattr(
             "hasys.cli.commands.edit.run_editor", lambda path: path.write_text(change(path.read_text()))
         )
-        return hasys("edit", "group", "web")
+        return hasys("config", "edit", "group", "web")
 
     return run
 
@@ -54,7 +54,7 @@ def test_change_in_real_editor_is_applied_and_file_is_removed(
     hasys: Run, store: SimulatedCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("EDITOR", "sed -i 's/priority: 100/priority: 120/'")
-    result = hasys("edit", "group/web")
+    result = hasys("config", "edit", "group/web")
     assert (result.exit_code, result.stdout) == (0, "Group/web configured\n")
     assert store.get("Group", "web").spec.nodes[0].priority == 120
     assert list(drafts.iterdir()) == []
@@ -65,7 +65,7 @@ def test_nothing_is_applied_or_kept_without_a_change(
     hasys: Run, store: SimulatedCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch, editor: str, status: int
 ) -> None:
     monkeypatch.setenv("EDITOR", editor)
-    assert hasys("edit", "group/web").exit_code == status
+    assert hasys("config", "edit", "group/web").exit_code == status
     assert (store.sent(api.ApplyRequest), list(drafts.iterdir())) == ([], [])
 
 
@@ -151,7 +151,7 @@ def test_editor_opens_only_for_one_writable_object(
     opened: list[Path] = []
     store.put(pb.Operation(metadata=pb.Metadata(name="op1")))
     monkeypatch.setattr("hasys.cli.commands.edit.run_editor", opened.append)
-    assert (hasys("edit", *args.split()).exit_code, opened) == (status, [])
+    assert (hasys("config", "edit", *args.split()).exit_code, opened) == (status, [])
 
 
 def _set_editor_script(monkeypatch: pytest.MonkeyPatch, path: Path, script: str) -> None:
@@ -175,7 +175,7 @@ def test_unusable_editor_is_explained(
 ) -> None:
     monkeypatch.setenv("PATH", str(drafts))
     monkeypatch.setenv("EDITOR", editor)
-    result = hasys("edit", "group/web")
+    result = hasys("config", "edit", "group/web")
     assert (result.exit_code, list(drafts.iterdir())) == (1, [])
     assert has_message(result.stderr, code)
 
@@ -187,7 +187,7 @@ def test_terminal_editor_is_not_started_without_a_terminal(
     _set_editor_script(monkeypatch, tmp_path / "vi", "exit 0")
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("EDITOR", editor)
-    result = hasys("edit", "group/web")
+    result = hasys("config", "edit", "group/web")
     assert result.exit_code == 1
     assert has_message(result.stderr, "cli_editor.no_terminal")
 
@@ -196,7 +196,7 @@ def test_editor_in_home_directory_is_found(hasys: Run, tmp_path: Path, monkeypat
     _set_editor_script(monkeypatch, tmp_path / "mine", "exit 0")
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("EDITOR", "~/mine --wait")
-    assert hasys("edit", "group/web").exit_code == 0
+    assert hasys("config", "edit", "group/web").exit_code == 0
 
 
 @pytest.mark.parametrize(("limit", "hinted"), [(3600, True), (0, False)])
@@ -205,7 +205,7 @@ def test_editor_that_returns_at_once_gets_a_hint(
 ) -> None:
     monkeypatch.setattr("hasys.cli.commands.edit._IMMEDIATE_EXIT_SECONDS", limit)
     monkeypatch.setenv("EDITOR", "true")
-    assert bool(has_message(hasys("edit", "group/web").stderr, "cli_edit.editor_did_not_wait")) == hinted
+    assert bool(has_message(hasys("config", "edit", "group/web").stderr, "cli_edit.editor_did_not_wait")) == hinted
 
 
 @pytest.mark.parametrize(("ending", "status", "kept"), [("", 0, 0), ("kill -INT $$", 130, 1), ("exit 3", 1, 1)])
@@ -215,7 +215,7 @@ def test_editor_decides_what_ctrl_c_means(
     """A terminal sends Ctrl-C to both processes. Editors such as ed and Emacs continue after it."""
     script = f"kill -INT {os.getpid()}; sed -i 's/priority: 100/priority: 120/' \"$1\"; {ending}"
     _set_editor_script(monkeypatch, tmp_path / "mine", script)
-    assert (hasys("edit", "group/web").exit_code, len(list(drafts.iterdir()))) == (status, kept)
+    assert (hasys("config", "edit", "group/web").exit_code, len(list(drafts.iterdir()))) == (status, kept)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp949"])
@@ -226,5 +226,5 @@ def test_file_saved_on_windows_is_applied(
         path.write_text("# 우선순위 변경\n" + _raise_priority(path.read_text()), encoding, newline="\r\n")
 
     monkeypatch.setattr("hasys.cli.commands.edit.run_editor", save)
-    assert hasys("edit", "group/web").exit_code == 0
+    assert hasys("config", "edit", "group/web").exit_code == 0
     assert store.get("Group", "web").spec.nodes[0].priority == 120

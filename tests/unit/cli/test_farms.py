@@ -20,10 +20,10 @@ def add_farm(cluster: SimulatedCluster) -> None:
 
 def test_farm_instances_are_listed_only_when_named(hasys: Run, simulated: SimulatedCluster) -> None:
     add_farm(simulated)
-    assert hasys("get", "groups", "-o", "name").stdout == "Group/web\n"
-    assert hasys("get", "all", "-o", "name").stdout.count("VirtualIP") == 1
-    assert hasys("get", "group", "web@n2", "-o", "name").stdout == "Group/web@n2\n"
-    assert hasys("get", "vip", "-g", "web@n2", "-o", "name").stdout == "VirtualIP/web-ip\n"
+    assert hasys("config", "get", "groups", "-o", "name").stdout == "Group/web\n"
+    assert hasys("config", "get", "all", "-o", "name").stdout.count("VirtualIP") == 1
+    assert hasys("config", "get", "group", "web@n2", "-o", "name").stdout == "Group/web@n2\n"
+    assert hasys("config", "get", "vip", "-g", "web@n2", "-o", "name").stdout == "VirtualIP/web-ip\n"
     assert hasys("describe", "vip/web-ip").exit_code == 0
 
 

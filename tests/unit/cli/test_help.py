@@ -34,8 +34,10 @@ def test_every_example_parses_and_fits_a_terminal() -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        "hasys nonsense", "hasys member", "hasys member remove", "hasys drain n1 n2", "hasys status --colour | cat",
-        "hasys pause web --for soon", "hasys check --bogus", "true && sudo hasys run n2 -- hasys quarantine lst",
+        "hasys nonsense", "hasys node", "hasys node remove", "hasys maintenance on --evacuate n1 n2",
+        "hasys status --colour | cat",
+        "hasys maintenance on --failover-only web --for soon", "hasys check --bogus",
+        "true && sudo hasys node exec n2 -- hasys data quarantine lst",
     ],
 )  # fmt: skip
 def test_parser_of_examples_rejects_invalid_commands(line: str) -> None:
@@ -65,7 +67,7 @@ def test_overview_begins_with_first_steps_and_ends_with_manual(
 
 
 @pytest.mark.parametrize(
-    "command", ["new", "new postgresql", "new mariadb", "new directory", "apply", "import", "volume create"]
+    "command", ["new", "new postgresql", "new mariadb", "new directory", "apply", "config import", "data volume create"]
 )
 def test_other_ways_to_protect_a_service_point_to_the_recommended_one(hasys: Run, command: str) -> None:
     assert "'hasys protect'" in " ".join(hasys(*command.split(), "--help").stdout.split())

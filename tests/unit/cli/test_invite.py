@@ -1,4 +1,4 @@
-"""Test that ``hasys invite`` does not replace a node that may hold groups in the last-node mode."""
+"""Test that ``hasys node invite`` does not replace a node that may hold groups in the last-node mode."""
 
 from contextlib import nullcontext
 from pathlib import Path

@@ -104,7 +104,7 @@ def test_human_readable_output_is_korean(hasys: Run, korean_cluster: SimulatedCl
     assert "이중화 안 됨: plant-a-server-01: 응답 없음, 연결 유지 신호 없음" in hasys("status", "-o", "wide").stdout
     assert "plant-a-server-01 노드가 꺼졌거나 연결되지 않습니다" in hasys("status").stdout
     assert "노드가 응답하지 않습니다: 연결 유지 신호 없음 (701ms)" in hasys("events").stdout
-    assert "수동 절체" in hasys("history").stdout
+    assert "수동 절체" in hasys("events", "--history").stdout
     assert "노드에서 실패했습니다" in hasys("describe", "group", "web").stdout
     assert hasys("status", "mail").stderr == "hasys: 'mail' 그룹이 없습니다\n"
     korean_cluster.before_request = lambda request: request.ClearField("group")  # Then the client refuses.
@@ -112,8 +112,9 @@ def test_human_readable_output_is_korean(hasys: Run, korean_cluster: SimulatedCl
 
 
 @pytest.mark.parametrize(
-    "command", ["status -o json", "events -o json", "history -o json", "get groups", "get group web -o yaml",
-                "get groups -o wide", "get groups -o name", "status -w"]
+    "command", ["status -o json", "events -o json", "events --history -o json", "config get groups",
+                "config get group web -o yaml",
+                "config get groups -o wide", "config get groups -o name", "status -w"]
 )  # fmt: skip
 def test_machine_readable_output_stays_english(hasys: Run, korean_cluster: SimulatedCluster, command: str) -> None:
     korean_cluster.press_ctrl_c_after(3)

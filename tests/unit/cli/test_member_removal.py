@@ -1,4 +1,4 @@
-"""Test the warnings of ``hasys member remove`` when two servers remain."""
+"""Test the warnings of ``hasys node remove`` when two servers remain."""
 
 from contextlib import nullcontext
 from unittest.mock import create_autospec

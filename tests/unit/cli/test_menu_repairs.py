@@ -41,8 +41,8 @@ def test_healthy_cluster_needs_no_repair() -> None:
         ({"phase": "Degraded", "resources": [{"state": "Failed"}]}, ("recover", "web")),
         ({"phase": "Stopped", "stopped": True}, ("recover", "web")),
         ({"phase": "Blocked", "n1": "Lost"}, ("recover", "web")),
-        ({"paused": True}, ("resume", "web")),
-        ({"n1": "Drained"}, ("undrain", "n1")),
+        ({"paused": True}, ("maintenance", "off", "--failover-only", "web")),
+        ({"n1": "Drained"}, ("maintenance", "off", "--evacuate", "n1")),
     ],
 )
 def test_menu_asks_nothing_if_the_command_is_harmless_or_asks_itself(
@@ -57,9 +57,9 @@ def test_menu_asks_nothing_if_the_command_is_harmless_or_asks_itself(
 )
 def test_replica_is_rebuilt_only_on_a_reachable_node_from_a_running_group(replicas: dict[str, Any]) -> None:
     resources = [{"name": "data", **replicas}]
-    rebuild = ("replica", "rebuild", "web", "n1", "--resource", "data", "--yes")
+    rebuild = ("data", "rebuild", "web", "n1", "--resource", "data", "--yes")
     assert offered(status_with(resources=resources), quarantined=1) == [
-        (("quarantine", "list"), False),
+        (("data", "quarantine", "list"), False),
         (rebuild, True),
     ]
     assert offered(status_with(resources=resources, n1="Lost")) == []

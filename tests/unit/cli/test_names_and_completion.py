@@ -49,22 +49,22 @@ def complete(populated_cluster: SimulatedCluster) -> Completer:
     ("line", "expected"),
     [
         ("st", ["status", "start", "stop"]),
-        ("get gr", ["groups"]),
-        ("get groups,no", ["groups,nodes"]),
-        ("get group ", ["mail", "web"]),
-        ("get group web ", ["mail"]),
-        ("get vip/", ["vip/web-ip"]),
+        ("config get gr", ["groups"]),
+        ("config get groups,no", ["groups,nodes"]),
+        ("config get group ", ["mail", "web"]),
+        ("config get group web ", ["mail"]),
+        ("config get vip/", ["vip/web-ip"]),
         ("describe vip w", ["web-ip"]),
-        ("delete group m", ["mail"]),
-        ("get all -g ", ["mail", "web"]),
+        ("config delete group m", ["mail"]),
+        ("config get all -g ", ["mail", "web"]),
         ("status ", ["mail", "web"]),
         ("events ", ["mail", "n1", "n2", "w", "web"]),
         ("switchover web --to ", ["n1", "n2", "w"]),
         ("switchover web ", ["n1", "n2", "w"]),
         ("retry web ", ["web-ip"]),
-        ("run n", ["n1", "n2"]),
+        ("node exec n", ["n1", "n2"]),
         ("node restart-process n", ["n1", "n2"]),
-        ("get nothing ", []),
+        ("config get nothing ", []),
     ],
 )
 def test_completion_offers_commands_kinds_and_names(complete: Completer, line: str, expected: list[str]) -> None:
@@ -83,15 +83,15 @@ def test_completion_offers_files_and_no_names_when_cluster_is_unreachable(
 def test_several_objects_can_be_named_and_missing_ones_are_reported(
     hasys: Run, populated_cluster: SimulatedCluster
 ) -> None:
-    result = hasys("get", "group", "web", "no", "mail")
+    result = hasys("config", "get", "group", "web", "no", "mail")
     assert [line.split()[0] for line in result.stdout.splitlines()] == ["NAME", "web", "mail"]
     assert (result.exit_code, result.stderr) == (
         1,
         "hasys: " + english("selection.not_found", kind="Group", name="no") + "\n",
     )
-    assert hasys("get", "group/web", "vip/web-ip", "-o", "name").stdout == "Group/web\nVirtualIP/web-ip\n"
+    assert hasys("config", "get", "group/web", "vip/web-ip", "-o", "name").stdout == "Group/web\nVirtualIP/web-ip\n"
     assert hasys("describe", "groups").stdout.count("kind: Group") == 2
-    assert hasys("delete", "group", "web", "mail", "--wait=false").exit_code == 0
+    assert hasys("config", "delete", "group", "web", "mail", "--wait=false").exit_code == 0
     assert [request.key.name for request in populated_cluster.sent(api.DeleteRequest)] == ["web", "mail"]
     populated_cluster.sleep(1)
     assert populated_cluster.names("Group") == []
@@ -100,8 +100,9 @@ def test_several_objects_can_be_named_and_missing_ones_are_reported(
 @pytest.mark.parametrize(
     ("command", "lines"),
     [
-        ("get groups", 3), ("get group,nodes -A", 10), ("get groups -l team=post", 2), ("get vip -n web", 2),
-        ("get vip -n mail", 0), ("status -g web", 7), ("status group/web", 7), ("history -g web", 10),
+        ("config get groups", 3), ("config get group,nodes -A", 10), ("config get groups -l team=post", 2),
+        ("config get vip -g web", 2),
+        ("config get vip -g mail", 0), ("status -g web", 7), ("status group/web", 7), ("events --history -g web", 10),
     ],
 )  # fmt: skip
 def test_list_commands_accept_kubectl_style_arguments(
@@ -132,7 +133,7 @@ def test_events_can_be_selected_by_group_node_or_resource(
 
 def test_labels_select_objects_if_an_older_server_ignores_them(hasys: Run, populated_cluster: SimulatedCluster) -> None:
     populated_cluster.before_request = lambda request: request.ClearField("labels")
-    assert hasys("get", "groups", "-l", "team=post", "-o", "name").stdout == "Group/mail\n"
+    assert hasys("config", "get", "groups", "-l", "team=post", "-o", "name").stdout == "Group/mail\n"
 
 
 def test_target_node_can_be_positional_but_must_not_contradict_option(
@@ -156,9 +157,9 @@ def test_commands_of_other_tools_suggest_the_hasys_equivalent(hasys: Run) -> Non
 
 def test_help_and_version_work_in_conventional_forms(hasys: Run) -> None:
     assert hasys("help").stdout == hasys("--help").stdout
-    assert hasys("help", "get").stdout == hasys("get", "--help").stdout
+    assert hasys("help", "get").stdout == hasys("config", "get", "--help").stdout
     assert hasys("--version").stdout.splitlines() == hasys("version").stdout.splitlines()[:1]
-    assert has_message(hasys("get").stderr, "selection.kind_required", kinds="groups, nodes")
+    assert has_message(hasys("config", "get").stderr, "selection.kind_required", kinds="groups, nodes")
     assert has_message(hasys("apply").stderr, "cli_apply.no_input")
 
 

@@ -20,9 +20,9 @@ COMMANDS = (
     "status -o wide",
     "events",
     "history",
-    "history scada-historian",
-    "get events",
-    "get op",
+    "events --history scada-historian",
+    "config get events",
+    "config get op",
     "describe group web",
 )
 
@@ -68,7 +68,7 @@ def test_member_addresses_are_printed_in_copyable_form(hasys: Run, monkeypatch: 
         return response
 
     monkeypatch.setattr("hasys.cli.commands.member._list_members", list_members)
-    assert hasys("member", "list").stdout.splitlines()[1].split()[-1] == "[fd00::1]:7411,192.0.2.11:7411"
+    assert hasys("node", "list").stdout.splitlines()[1].split()[-1] == "[fd00::1]:7411,192.0.2.11:7411"
 
 
 def test_piped_output_has_one_line_per_row_and_exact_times(hasys: Run) -> None:

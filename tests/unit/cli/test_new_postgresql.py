@@ -50,7 +50,7 @@ def test_existing_manifest_is_not_overwritten(hasys: Run, tmp_path: Path, monkey
     monkeypatch.setattr("os.geteuid", lambda: 0)
     (tmp_path / "db.yaml").write_text("mine")
     result = hasys(
-        "new", "postgresql", "--disk", "/dev/null", "--address", "192.0.2.9/24", "--out", tmp_path / "db.yaml"
+        "new", "postgresql", "--disk", "/dev/null", "--address", "192.0.2.9/24", "--save-to", tmp_path / "db.yaml"
     )
     assert result.exit_code == 1
     assert has_message(result.stderr, "cli_new.file_exists")

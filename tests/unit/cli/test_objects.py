@@ -220,7 +220,7 @@ def test_unreadable_input_is_reported_in_one_line(hasys: Run, store: SimulatedCl
 
 def test_get_prints_plain_columns(hasys: Run, store: SimulatedCluster) -> None:
     store.put(web_group(), web_ip())
-    heading, row = hasys("get", "vip").stdout.splitlines()
+    heading, row = hasys("config", "get", "vip").stdout.splitlines()
     assert heading.split() == ["GROUP", "NAME", "ADDRESS", "INTERFACE", "NODE", "STATE", "AGE"]
     assert row.split() == ["web", "web-ip", "10.77.0.100/24", "eth0", "n1", "Running", "0s"]
 
@@ -239,9 +239,11 @@ def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, store: Sim
     address = web_ip()
     address.status.node = "n2"
     store.put(web_group(), pb.Group(metadata={"name": "db"}), *nodes, database, monitor, address)
-    assert "n1:Primary n2:Unknown" in hasys("get", "postgresqls").stdout
-    assert "n2:Unknown" in hasys("get", "monitors").stdout
-    assert has_message(hasys("get", "vip", "-o", "wide").stdout, "object_table.last_reported", state="Running")
+    assert "n1:Primary n2:Unknown" in hasys("config", "get", "postgresqls").stdout
+    assert "n2:Unknown" in hasys("config", "get", "monitors").stdout
+    assert has_message(
+        hasys("config", "get", "vip", "-o", "wide").stdout, "object_table.last_reported", state="Running"
+    )
     assert has_message(hasys("describe", "postgresql", "pg").stdout, "object_table.last_reported", state="InSync")
 
 
@@ -250,7 +252,7 @@ def test_every_kind_has_its_columns(hasys: Run, store: SimulatedCluster, kind: s
     # No write would accept the values, which are arbitrary.
     snapshot = store_pb2.Snapshot(index=1, objects=[filled_object(MessageFiller(), kind)])
     store.machine.restore(snapshot.index, snapshot.SerializeToString())
-    assert len(hasys("get", kind, "-o", "wide").stdout.splitlines()) == 2, (
+    assert len(hasys("config", "get", kind, "-o", "wide").stdout.splitlines()) == 2, (
         "the columns of a resource are in its description, the others in hasys/cli/output/columns.py"
     )
 
@@ -258,41 +260,41 @@ def test_every_kind_has_its_columns(hasys: Run, store: SimulatedCluster, kind: s
 @pytest.mark.parametrize("args", ["vip web-ip", "VirtualIP web-ip", "virtualips/web-ip", "vip/web-ip -g web"])
 def test_kinds_and_names_accept_kubectl_spellings(hasys: Run, store: SimulatedCluster, args: str) -> None:
     store.put(web_group(), web_ip())
-    assert "10.77.0.100/24" in hasys("get", *args.split()).stdout
+    assert "10.77.0.100/24" in hasys("config", "get", *args.split()).stdout
 
 
 def test_get_json_prints_single_object_or_list(hasys: Run, store: SimulatedCluster) -> None:
     store.put(web_group(), web_ip())
-    single = json.loads(hasys("get", "group", "web", "-o", "json").stdout)
+    single = json.loads(hasys("config", "get", "group", "web", "-o", "json").stdout)
     assert (single["apiVersion"], single["kind"], single["metadata"]["name"]) == ("hasys/v1", "Group", "web")
     assert [node["priority"] for node in single["spec"]["nodes"]] == [100, 50]
-    listing = json.loads(hasys("get", "all", "-o", "json").stdout)
+    listing = json.loads(hasys("config", "get", "all", "-o", "json").stdout)
     assert [item["kind"] for item in listing["items"]] == ["Group", "VirtualIP"]
 
 
 def test_yaml_can_be_applied_again(hasys: Run, store: SimulatedCluster, tmp_path: Path) -> None:
     store.put(web_group(), web_ip())
     path = tmp_path / "out.yaml"
-    path.write_text(hasys("get", "all", "-o", "yaml").stdout)
+    path.write_text(hasys("config", "get", "all", "-o", "yaml").stdout)
     assert len(list(yaml.safe_load_all(path.read_text()))) == 2
     assert hasys("apply", "-f", path).exit_code == 0
 
 
 def test_missing_object_exits_with_1_but_empty_list_succeeds(hasys: Run, store: SimulatedCluster) -> None:
-    missing = hasys("get", "group", "mail")
+    missing = hasys("config", "get", "group", "mail")
     assert missing.exit_code == 1
     assert "Group/mail" in missing.stderr
-    empty = hasys("get", "groups")
+    empty = hasys("config", "get", "groups")
     assert (empty.exit_code, empty.stdout) == (0, "")
 
 
 def test_name_used_in_two_groups_requires_group_option(hasys: Run, store: SimulatedCluster) -> None:
     other = manifest_of("VirtualIP", "web-ip", "address: 10.77.0.101/24, interface: eth0", "mail")
     store.apply(WEB_MANIFEST, group_manifest("mail"), other)
-    result = hasys("get", "vip", "web-ip")
+    result = hasys("config", "get", "vip", "web-ip")
     assert result.exit_code == 1
     assert has_message(result.stderr, "selection.ambiguous_name", groups="mail, web")
-    assert hasys("get", "vip", "web-ip", "-g", "mail").exit_code == 0
+    assert hasys("config", "get", "vip", "web-ip", "-g", "mail").exit_code == 0
 
 
 def test_watch_prints_existing_objects_once_and_then_changes(hasys: Run, store: SimulatedCluster) -> None:
@@ -300,7 +302,7 @@ def test_watch_prints_existing_objects_once_and_then_changes(hasys: Run, store: 
     store.after(1, lambda: store.put(web_ip("Failed")))
     store.after(2, lambda: store.write({"delete": Ref("VirtualIP", "web", "web-ip").key(), "purge": True}))
     store.press_ctrl_c_after(3)
-    lines = hasys("get", "vip", "-w").stdout.splitlines()
+    lines = hasys("config", "get", "vip", "-w").stdout.splitlines()
     assert len(lines) == 4
     assert "Running" in lines[1]
     assert "Failed" in lines[2]
@@ -335,13 +337,13 @@ def test_describe_of_a_node_shows_its_own_processes(hasys: Run, simulated: Simul
 
 def test_moving_group_is_listed_as_assigned_and_not_as_active(hasys: Run, store: SimulatedCluster) -> None:
     store.put(web_group("Stopping"))
-    heading, _ = hasys("get", "groups").stdout.splitlines()
+    heading, _ = hasys("config", "get", "groups").stdout.splitlines()
     assert "ASSIGNED" in heading
     assert "ACTIVE" not in heading
 
 
 def test_node_list_omits_columns_that_only_status_knows(hasys: Run, store: SimulatedCluster) -> None:
-    heading, *rows = hasys("get", "nodes", "-o", "wide").stdout.splitlines()
+    heading, *rows = hasys("config", "get", "nodes", "-o", "wide").stdout.splitlines()
     assert ("VERSION" in heading, len(rows)) == (False, 3)
 
 
@@ -350,7 +352,7 @@ def test_watch_rows_align_with_table_columns(hasys: Run, store: SimulatedCluster
     store.after(1, lambda: store.put(web_group("Failed")))
     store.after(2, lambda: store.write({"delete": Ref("Group", "", "web").key(), "purge": True}))
     store.press_ctrl_c_after(3)
-    heading, first_row, changed_row, deleted_row = hasys("get", "groups", "-w").stdout.splitlines()
+    heading, first_row, changed_row, deleted_row = hasys("config", "get", "groups", "-w").stdout.splitlines()
     for column in ("MODE", "PHASE", "EPOCH", "NODES", "AGE"):
         begin = heading.index(column)
         assert [line[begin - 1] for line in (first_row, changed_row, deleted_row)] == [" "] * 3
@@ -360,7 +362,7 @@ def test_watch_rows_align_with_table_columns(hasys: Run, store: SimulatedCluster
 def test_initially_empty_watch_prints_heading_before_first_row(hasys: Run, store: SimulatedCluster) -> None:
     store.after(1, lambda: store.write({"put_spec": pb.Object(group=web_group())}))
     store.press_ctrl_c_after(2)
-    heading, line = hasys("get", "groups", "-w").stdout.splitlines()
+    heading, line = hasys("config", "get", "groups", "-w").stdout.splitlines()
     assert heading.startswith("NAME")
     assert line.startswith("web")
     assert line.index("Mirror") == heading.index("MODE")
@@ -371,7 +373,7 @@ def test_initially_empty_watch_prints_heading_before_first_row(hasys: Run, store
 
 def test_delete_waits_until_the_object_is_gone(hasys: Run, simulated: SimulatedCluster) -> None:
     simulated.apply(WEB_MANIFEST)
-    result = hasys("delete", "vip/web-ip")
+    result = hasys("config", "delete", "vip/web-ip")
     assert (result.exit_code, result.stdout) == (0, "VirtualIP/web-ip deleted\n")
     assert deletions(simulated) == [Ref("VirtualIP", "web", "web-ip")]
     assert simulated.names("VirtualIP") == []
@@ -380,7 +382,7 @@ def test_delete_waits_until_the_object_is_gone(hasys: Run, simulated: SimulatedC
 def test_delete_exits_with_4_when_completion_cannot_be_observed(hasys: Run, store: SimulatedCluster) -> None:
     store.put(web_group(), web_ip())
     store.fail_requests(Unreached("no server reached"), api.WatchRequest)
-    result = hasys("delete", "vip/web-ip")
+    result = hasys("config", "delete", "vip/web-ip")
     assert (result.exit_code, result.stdout) == (4, "VirtualIP/web-ip deleted\n")
     assert english("object_wait.deletion_unconfirmed") + ": no server reached" in result.stderr
 
@@ -400,7 +402,7 @@ def test_delete_of_several_exits_with_3_only_when_nothing_was_deleted(
             raise Unreached("no server reached")
 
     store.before_request = lose_servers
-    result = hasys("delete", "-f", manifest, "-f", second_manifest)
+    result = hasys("config", "delete", "-f", manifest, "-f", second_manifest)
     assert result.exit_code == status, result.output
     assert len(result.stdout.splitlines()) == before
     assert (has_message(result.stderr, "apply_workflow.repeat_to_delete")) == (before > 0)
@@ -410,7 +412,7 @@ def test_delete_of_manifest_cascades_from_group_to_resources(
     hasys: Run, store: SimulatedCluster, manifest: Path
 ) -> None:
     store.put(web_group(), web_ip())
-    result = hasys("delete", "-f", manifest, "--no-wait")
+    result = hasys("config", "delete", "-f", manifest, "--no-wait")
     assert result.stdout == "Group/web deleted\nVirtualIP/web-ip deleted\n"
     assert deletions(store) == [Ref("Group", "", "web")]
 
@@ -418,8 +420,8 @@ def test_delete_of_manifest_cascades_from_group_to_resources(
 def test_delete_needs_only_kind_and_name_in_manifest(hasys: Run, store: SimulatedCluster) -> None:
     store.put(web_group())
     brief = "{apiVersion: hasys/v1, kind: Group, metadata: {name: web}}"
-    assert hasys("delete", "-f", "-", "--no-wait", text=brief).stdout == "Group/web deleted\n"
-    nameless = hasys("delete", "-f", "-", text="{apiVersion: hasys/v1, kind: Group, metadata: {}}")
+    assert hasys("config", "delete", "-f", "-", "--no-wait", text=brief).stdout == "Group/web deleted\n"
+    nameless = hasys("config", "delete", "-f", "-", text="{apiVersion: hasys/v1, kind: Group, metadata: {}}")
     assert (nameless.exit_code, "metadata.name" in nameless.stderr) == (1, True)
 
 
@@ -427,14 +429,14 @@ def test_delete_reports_only_existing_objects_as_deleted(
     hasys: Run, simulated: SimulatedCluster, manifest: Path
 ) -> None:
     simulated.apply(group_manifest("web"))
-    first = hasys("delete", "-f", manifest, "--no-wait")
+    first = hasys("config", "delete", "-f", manifest, "--no-wait")
     assert (first.exit_code, first.stdout) == (1, "Group/web deleted\n")
     assert (
         first.stderr
         == "hasys: " + english("apply_workflow.not_found_in_group", ref="VirtualIP/web-ip", group="web") + "\n"
     )
     simulated.sleep(1)
-    again = hasys("delete", "-f", manifest, "--no-wait")
+    again = hasys("config", "delete", "-f", manifest, "--no-wait")
     assert (again.exit_code, again.stdout) == (1, "")
     assert len(again.stderr.splitlines()) == 2
 
@@ -444,7 +446,7 @@ def test_delete_with_ignore_not_found_succeeds_for_missing_objects(
 ) -> None:
     simulated.apply(WEB_MANIFEST)
     manifest.write_text(group_manifest("mail") + "---\n" + WEB_MANIFEST.split("---\n")[1])
-    args = ["delete", "-f", manifest, "--no-wait", "--ignore-not-found"]
+    args = ["config", "delete", "-f", manifest, "--no-wait", "--ignore-not-found"]
     dry = hasys(*args, "--dry-run")
     assert (dry.exit_code, dry.stdout, deletions(simulated)) == (0, "VirtualIP/web-ip deleted (dry run)\n", [])
     output = json.loads(hasys(*args, "-o", "json").stdout)
@@ -463,7 +465,7 @@ def test_dependents_are_deleted_before_their_dependencies(
     path, delay = tmp_path / "part.yaml", manifest_of("Delay", "settle", "duration: 1s, after: [web-ip]", "web")
     simulated.apply(WEB_MANIFEST, delay)
     path.write_text(WEB_MANIFEST.split("---\n")[1] + delay)
-    assert hasys("delete", "-f", path, "--no-wait").exit_code == 0
+    assert hasys("config", "delete", "-f", path, "--no-wait").exit_code == 0
     events = (obj.event for obj in simulated.machine.list("Event"))
     assert [event.regarding.name for event in events if event.reason == "ObjectDeleted"] == ["settle", "web-ip"]
 
@@ -471,7 +473,11 @@ def test_dependents_are_deleted_before_their_dependencies(
 def test_delete_without_exactly_one_selection_is_a_usage_error(
     hasys: Run, store: SimulatedCluster, manifest: Path
 ) -> None:
-    for args in (["delete"], ["delete", "vip"], ["delete", "vip", "x", "-f", str(manifest)]):
+    for args in (
+        ["config", "delete"],
+        ["config", "delete", "vip"],
+        ["config", "delete", "vip", "x", "-f", str(manifest)],
+    ):
         assert hasys(*args).exit_code == 2
 
 
@@ -492,7 +498,16 @@ def test_events_are_oldest_first_and_json_carries_cause_epoch_and_duration(hasys
     assert rows[0]["regarding"] == {"kind": "Group", "group": "", "name": "web"}
 
 
-@pytest.mark.parametrize("command", [("events", "-g"), ("history",)])
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("events", "-g"),
+        (
+            "events",
+            "--history",
+        ),
+    ],
+)
 def test_unknown_group_is_refused_in_one_line(hasys: Run, store: SimulatedCluster, command: tuple[str, ...]) -> None:
     result = hasys(*command, "wbe")
     assert (result.exit_code, result.stdout) == (1, "")
@@ -500,7 +515,16 @@ def test_unknown_group_is_refused_in_one_line(hasys: Run, store: SimulatedCluste
     assert result.stderr.count("\n") == 1
 
 
-@pytest.mark.parametrize("command", [("events", "-g"), ("history",)])
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("events", "-g"),
+        (
+            "events",
+            "--history",
+        ),
+    ],
+)
 def test_new_group_has_empty_history_and_deleted_group_keeps_its_history(
     hasys: Run, store: SimulatedCluster, command: tuple[str, ...]
 ) -> None:
@@ -523,6 +547,6 @@ def test_history_merges_operations_and_moves_chronologically(hasys: Run, store: 
     )
     moved.time.FromSeconds(1_000_001)
     store.put(operation, moved, other)
-    rows = json.loads(hasys("history", "web", "-o", "json").stdout)
+    rows = json.loads(hasys("events", "--history", "web", "-o", "json").stdout)
     assert [(row["what"], row["actor"]) for row in rows] == [("Switchover", "admin"), ("MoveStarted", "")]
-    assert "Switchover" in hasys("history").stdout
+    assert "Switchover" in hasys("events", "--history").stdout

@@ -41,7 +41,10 @@ def last_name(cluster: SimulatedCluster) -> str:
     [
         ("switchover web", Spec(type=Spec.Switchover, group="web", job_wait=duration(600))),
         ("switchover web --timeout 1m", Spec(type=Spec.Switchover, group="web", job_wait=duration(30))),
-        ("drain n1 --timeout 1m --job-wait 2h", Spec(type=Spec.Drain, node="n1", job_wait=duration(7200))),
+        (
+            "maintenance on --evacuate n1 --timeout 1m --job-wait 2h",
+            Spec(type=Spec.Drain, node="n1", job_wait=duration(7200)),
+        ),
         (
             "switchover web --to n2 --reason patch --job-wait 0s",
             Spec(type=Spec.Switchover, group="web", node="n2", reason="patch"),
@@ -52,13 +55,13 @@ def last_name(cluster: SimulatedCluster) -> str:
         ("stop web --reason patch", Spec(type=Spec.Stop, group="web", reason="patch")),
         ("start web", Spec(type=Spec.Start, group="web")),
         ("start web --to n2", Spec(type=Spec.Start, group="web", node="n2")),
-        ("pause web", Spec(type=Spec.Pause, group="web")),
-        ("resume web", Spec(type=Spec.Resume, group="web")),
+        ("maintenance on --failover-only web", Spec(type=Spec.Pause, group="web")),
+        ("maintenance off --failover-only web", Spec(type=Spec.Resume, group="web")),
         ("retry web", Spec(type=Spec.Retry, group="web")),
         ("retry web web-app", Spec(type=Spec.Retry, group="web", step="web-app")),
-        ("drain n1", Spec(type=Spec.Drain, node="n1", job_wait=duration(600))),
+        ("maintenance on --evacuate n1", Spec(type=Spec.Drain, node="n1", job_wait=duration(600))),
         ("node restart-process n1 guard", Spec(type=Spec.RestartProcess, node="n1", role="guard")),
-        ("undrain n1", Spec(type=Spec.Undrain, node="n1")),
+        ("maintenance off --evacuate n1", Spec(type=Spec.Undrain, node="n1")),
     ],
 )
 def test_each_command_requests_its_operation(hasys: Run, simulated: SimulatedCluster, command: str, spec: Spec) -> None:
@@ -77,7 +80,7 @@ def test_each_command_requests_its_operation(hasys: Run, simulated: SimulatedClu
         assert has_message(result.stdout, "cli_operation.done")
 
 
-@pytest.mark.parametrize(("options", "answer"), [((), "y\n"), (("--accept-mixture",), None)])
+@pytest.mark.parametrize(("options", "answer"), [((), "y\n"), (("--accept-inconsistent",), None)])
 def test_failover_to_inconsistent_replica_needs_second_confirmation(
     hasys: Run,
     simulated: SimulatedCluster,
@@ -128,7 +131,7 @@ def test_timeout_exits_with_4_and_reports_progress(hasys: Run, simulated: Simula
 
 def test_refused_operation_reports_reason(hasys: Run, simulated: SimulatedCluster) -> None:
     assert (
-        hasys("drain", "n9").stderr
+        hasys("maintenance", "on", "--evacuate", "n9").stderr
         == "hasys: "
         + english("cli_operation.refused", operation="drain of n9", reason="node 'n9' does not exist")
         + "\n"
@@ -169,7 +172,7 @@ def test_fence_confirm_prompts_and_does_nothing_when_declined(hasys: Run, simula
 
 @pytest.mark.parametrize("timeout", ["10", "soon", "-1s"])
 def test_invalid_duration_is_a_usage_error(hasys: Run, simulated: SimulatedCluster, timeout: str) -> None:
-    assert hasys("pause", "web", "--timeout", timeout).exit_code == 2
+    assert hasys("maintenance", "on", "--failover-only", "web", "--timeout", timeout).exit_code == 2
 
 
 def test_timeout_reports_blocking_resource(hasys: Run, simulated: SimulatedCluster) -> None:
@@ -258,22 +261,22 @@ def test_stored_operation_with_unknown_outcome_reports_last_state(hasys: Run, si
 
     simulated.after(1, lose_connection)
     assert has_message(
-        hasys("drain", "n1").stderr,
+        hasys("maintenance", "on", "--evacuate", "n1").stderr,
         "operation_wait.result_unknown",
         stored=re.compile(pattern("operation_wait.stored", name=last_name(simulated), state="Running")),
     )
 
 
 def test_command_suggested_for_stored_operation_works(hasys: Run, simulated: SimulatedCluster) -> None:
-    assert hasys("drain", "n1").exit_code == 0
-    result = hasys("get", "operation", last_name(simulated))
+    assert hasys("maintenance", "on", "--evacuate", "n1").exit_code == 0
+    result = hasys("config", "get", "operation", last_name(simulated))
     assert result.exit_code == 0, result.output
     assert last_name(simulated) in result.stdout
 
 
 def test_stored_run_with_unknown_outcome_exits_with_4_and_its_name(hasys: Run, simulated: SimulatedCluster) -> None:
     simulated.fail_requests(Unreached("no server reached"), api.WatchRequest)
-    result = hasys("run", "n1", "--", "true")
+    result = hasys("node", "exec", "n1", "--", "true")
     assert result.exit_code == 4
     assert has_message(
         result.stderr,
@@ -284,12 +287,12 @@ def test_stored_run_with_unknown_outcome_exits_with_4_and_its_name(hasys: Run, s
 
 
 def test_pause_accepts_duration_or_end_time(hasys: Run, simulated: SimulatedCluster) -> None:
-    assert hasys("pause", "web", "--for", "2h").exit_code == 0
-    assert hasys("pause", "web", "--until", "2030-04-01 06:00Z").exit_code == 0
+    assert hasys("maintenance", "on", "--failover-only", "web", "--for", "2h").exit_code == 0
+    assert hasys("maintenance", "on", "--failover-only", "web", "--until", "2030-04-01 06:00Z").exit_code == 0
     first, second = simulated.operations()
     assert first.spec.until.seconds - first.status.started.seconds == 7200
     assert second.spec.until.ToJsonString() == "2030-04-01T06:00:00Z"
-    assert hasys("pause", "web", "--for", "2h", "--until", "06:00").exit_code == 2
+    assert hasys("maintenance", "on", "--failover-only", "web", "--for", "2h", "--until", "06:00").exit_code == 2
 
 
 def test_scheduled_switchover_is_stored_and_prints_how_to_cancel(hasys: Run, simulated: SimulatedCluster) -> None:
@@ -332,7 +335,7 @@ def test_interactive_stop_prompts_when_other_groups_depend_on_group(
     assert hasys("stop", "db", "--yes").exit_code == 0
 
 
-@pytest.mark.parametrize("command", ["switchover web", "drain n1", "stop web"])
+@pytest.mark.parametrize("command", ["switchover web", "maintenance on --evacuate n1", "stop web"])
 def test_planned_stop_reports_a_killed_program(hasys: Run, simulated: SimulatedCluster, command: str) -> None:
     cause = english("application.killed_after_signal", seconds="90", signal="SIGTERM")
 

@@ -1,4 +1,4 @@
-"""Tests for ``hasys get --previous``, which prints an earlier version of an object so that a change can be undone."""
+"""Tests for ``hasys config get --previous``, which prints an earlier version of an object to undo a change."""
 
 import json
 
@@ -27,12 +27,12 @@ def changed_cluster(simulated: SimulatedCluster) -> SimulatedCluster:
 
 
 def test_previous_version_is_printed_as_applicable_manifest(hasys: Run, changed_cluster: SimulatedCluster) -> None:
-    previous = hasys("get", "vip/web-ip", "--previous").stdout
+    previous = hasys("config", "get", "vip/web-ip", "--previous").stdout
     assert previous == (
         "apiVersion: hasys/v1\nkind: VirtualIP\nmetadata:\n  name: web-ip\n  group: web\n"
         "spec:\n  address: 192.0.2.100/24\n  interface: eth1\n  onStartFailure: Stop\n  announceInterval: 30s\n"
     )
-    first = json.loads(hasys("get", "vip", "web-ip", "--previous", "--previous", "-o", "json").stdout)
+    first = json.loads(hasys("config", "get", "vip", "web-ip", "--previous", "--previous", "-o", "json").stdout)
     assert first["spec"] == {
         "address": "192.0.2.100/24",
         "interface": "eth0",
@@ -44,15 +44,15 @@ def test_previous_version_is_printed_as_applicable_manifest(hasys: Run, changed_
 
 
 def test_version_older_than_recorded_history_is_refused(hasys: Run, changed_cluster: SimulatedCluster) -> None:
-    result = hasys("get", "vip/web-ip", *["--previous"] * 3)
+    result = hasys("config", "get", "vip/web-ip", *["--previous"] * 3)
     assert (result.exit_code, result.stdout) == (1, "")
     assert (
         result.stderr == "hasys: " + english("previous_manifest.not_recorded", kind="VirtualIP", name="web-ip") + "\n"
     )
-    assert hasys("get", "vip", "--previous").exit_code == 2
+    assert hasys("config", "get", "vip", "--previous").exit_code == 2
 
 
 def test_name_used_in_two_groups_requires_group_option(hasys: Run, changed_cluster: SimulatedCluster) -> None:
     apply_versions(changed_cluster, "shop", "192.0.2.101/24", "eth0", "eth1")
-    assert has_message(hasys("get", "vip/web-ip", "--previous").stderr, "selection.ambiguous_name")
-    assert hasys("get", "vip/web-ip", "--previous", "-g", "web").exit_code == 0
+    assert has_message(hasys("config", "get", "vip/web-ip", "--previous").stderr, "selection.ambiguous_name")
+    assert hasys("config", "get", "vip/web-ip", "--previous", "-g", "web").exit_code == 0

@@ -1,4 +1,4 @@
-"""Test which replicas ``hasys replica rebuild`` chooses, and that it refuses one that may be the only good one."""
+"""Test which replicas ``hasys data rebuild`` chooses, and that it refuses one that may be the only good one."""
 
 from unittest.mock import Mock
 

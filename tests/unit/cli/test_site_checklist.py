@@ -40,7 +40,7 @@ def test_checklist_fits_one_page_and_lists_commands_in_order(
     hasys: Run, two_site_cluster: SimulatedCluster, language: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HASYS_LANG", language)
-    page = hasys("site", "checklist", "--call", "Kim, 010-1234-5678").stdout
+    page = hasys("cluster", "site", "checklist", "--call", "Kim, 010-1234-5678").stdout
     lines = page.splitlines()
     assert len(lines) <= MAX_LINES
     assert max(map(cell_len, lines)) <= 80
@@ -56,5 +56,5 @@ def test_checklist_fits_one_page_and_lists_commands_in_order(
 
 def test_site_must_be_named_when_there_are_several(hasys: Run, two_site_cluster: SimulatedCluster) -> None:
     two_site_cluster.add_member(Member("x1", "Observer", ("192.0.2.15",), site="jeju", copies=True))
-    assert has_message(hasys("site", "checklist").stderr, "cli_checklist.choose_site", sites="busan, jeju")
-    assert "x1" in hasys("site", "checklist", "jeju").stdout
+    assert has_message(hasys("cluster", "site", "checklist").stderr, "cli_checklist.choose_site", sites="busan, jeju")
+    assert "x1" in hasys("cluster", "site", "checklist", "jeju").stdout

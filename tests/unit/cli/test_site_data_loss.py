@@ -1,4 +1,4 @@
-"""Tests that ``hasys site recover`` reports the loss of every kind of data before it prompts for confirmation."""
+"""Tests that ``hasys cluster site recover`` reports the loss of every kind of data before it asks for confirmation."""
 
 import re
 from pathlib import Path

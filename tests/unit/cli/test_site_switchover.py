@@ -1,4 +1,4 @@
-"""Tests that ``hasys site move`` stops nothing before the replicas are in sync and ends a futile outage early."""
+"""``hasys cluster site move`` stops nothing before the replicas are in sync and ends a futile outage early."""
 
 import asyncio
 import math

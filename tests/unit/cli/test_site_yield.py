@@ -1,4 +1,4 @@
-"""Tests that ``hasys site yield`` stops the site that responds, and no service of the other site."""
+"""Tests that ``hasys cluster site yield`` stops the site that responds, and no service of the other site."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

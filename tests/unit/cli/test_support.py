@@ -67,7 +67,7 @@ def test_bundle_has_available_data_lists_missing_parts_and_is_private(
     hasys: Run, degraded_cluster: SimulatedCluster, tmp_path: Path
 ) -> None:
     file = tmp_path / "it.tar.gz"
-    result = hasys("support", str(file))
+    result = hasys("doctor", "support", str(file))
     assert result.exit_code == 0, result.output
     assert "n2/inventory.json: n2 does not answer: no route" in result.stderr
     assert file.stat().st_mode & 0o777 == 0o600
@@ -76,7 +76,7 @@ def test_bundle_has_available_data_lists_missing_parts_and_is_private(
     assert {"it/status.json", "it/events.json", "it/objects.yaml", "it/n1/log.txt", "it/missing.txt"} <= contents.keys()
     assert json.loads(contents["it/n1/inventory.json"])["users"] == ["root"]
     assert "hunter2" not in str(contents)
-    again = hasys("support", str(file))
+    again = hasys("doctor", "support", str(file))
     assert (again.exit_code, has_message(again.stderr, "cli_support.file_exists")) == (1, True)
 
 
@@ -85,13 +85,15 @@ def test_bundle_describes_this_machine_if_no_store_responds(
 ) -> None:
     simulated.fail_requests(Unavailable("no answer"))
     file = tmp_path / "it.tar.gz"
-    assert (hasys("support", file).exit_code, file.exists()) == (1, False), "a workstation has nothing to collect"
+    assert (hasys("doctor", "support", file).exit_code, file.exists()) == (1, False), (
+        "a workstation has nothing to collect"
+    )
 
     monkeypatch.setenv("HASYS_NODE_CONFIG", str(cluster_dir / "n1" / "node.yaml"))
     monkeypatch.setattr("hasys.portable.host.is_administrator", lambda: True)
     output = SimpleNamespace(exact_stdout="password=hunter2\n", stderr="")
     monkeypatch.setattr("hasys.util.commands.run", lambda *_, **__: output)
-    result = hasys("support", file)
+    result = hasys("doctor", "support", file)
     assert result.exit_code == 0, result.output
     with tarfile.open(file) as archive:
         contents = {member.name: archive.extractfile(member).read().decode() for member in archive}  # type: ignore[union-attr]

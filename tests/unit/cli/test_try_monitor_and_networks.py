@@ -1,4 +1,4 @@
-"""Tests for ``hasys try``, which runs a monitor once, and ``hasys networks``, which shows the network paths."""
+"""Tests for ``hasys doctor monitor``, which runs a monitor once, and ``hasys doctor networks``."""
 
 import json
 from collections.abc import Iterator
@@ -32,7 +32,7 @@ def monitored_cluster(simulated: SimulatedCluster) -> SimulatedCluster:
 
 
 def test_stored_monitor_runs_on_its_usual_node_by_default(hasys: Run, monitored_cluster: SimulatedCluster) -> None:
-    result = hasys("try", "port")
+    result = hasys("doctor", "monitor", "port")
     assert result.exit_code == 0, result.output
     assert result.stdout.splitlines()[1].split(maxsplit=2) == [
         "port",
@@ -40,7 +40,7 @@ def test_stored_monitor_runs_on_its_usual_node_by_default(hasys: Run, monitored_
         english("cli_try.passed") + " (12 ms)  20ms",
     ]
     assert monitored_cluster.sent(api.TryMonitorRequest) == [api.TryMonitorRequest(node="n1", group="web", name="port")]
-    hasys("try", "monitor/port", "--node", "n2")
+    hasys("doctor", "monitor", "monitor/port", "--node", "n2")
     assert monitored_cluster.sent(api.TryMonitorRequest)[-1].node == "n2"
 
 
@@ -51,7 +51,7 @@ def test_monitor_from_file_is_tried_on_each_node_and_not_stored(
     file.write_text(MONITOR)
     error = "http://127.0.0.1/ does not answer"
     serve_monitor_checks(monitored_cluster, {"n2": error})
-    result = hasys("try", "-f", file, "-o", "json")
+    result = hasys("doctor", "monitor", "-f", file, "-o", "json")
     assert result.exit_code == 1
     rows = json.loads(result.stdout)
     assert [(row["node"], row["trouble"]) for row in rows] == [
@@ -64,7 +64,7 @@ def test_monitor_from_file_is_tried_on_each_node_and_not_stored(
 
 @pytest.mark.parametrize("args", [(), ("port", "-f", "x.yaml")])
 def test_try_requires_either_name_or_file(hasys: Run, simulated: SimulatedCluster, args: tuple[str, ...]) -> None:
-    assert hasys("try", *args).exit_code == 2
+    assert hasys("doctor", "monitor", *args).exit_code == 2
 
 
 @pytest.fixture
@@ -91,7 +91,7 @@ def test_networks_reports_each_node_pair_per_network(hasys: Run, two_networks: S
     two_networks.status_builder.get_lost_paths = lambda node: lost_paths.get(node, ())
     two_networks.nodes.cut_power("n3", boots=False)
     two_networks.sleep(10)
-    rows = json.loads(hasys("networks", "-o", "json").stdout)
+    rows = json.loads(hasys("doctor", "networks", "-o", "json").stdout)
     assert [(*row["nodes"], row["addresses"][0], row["state"]) for row in rows] == [
         ("n1", "n2", "10.77.0.1", "Well"),
         ("n1", "n2", "10.78.0.1", "Silent"),
@@ -102,9 +102,11 @@ def test_networks_reports_each_node_pair_per_network(hasys: Run, two_networks: S
         ("n3", "w", "10.77.0.3", "Unknown"),
     ]
     assert rows[1]["since"].startswith("2023-11-14T22:13:20")
-    assert "n1 - n2  10.78.0.1 - 10.78.0.2  " + english("cli_networks.no_response") in hasys("networks").stdout
+    assert (
+        "n1 - n2  10.78.0.1 - 10.78.0.2  " + english("cli_networks.no_response") in hasys("doctor", "networks").stdout
+    )
 
 
 def test_networks_reports_nothing_without_leader(hasys: Run, simulated: SimulatedCluster) -> None:
     simulated.engine.elect(None)
-    assert has_message(hasys("networks").stderr, "cli_networks.no_leader")
+    assert has_message(hasys("doctor", "networks").stderr, "cli_networks.no_leader")

@@ -1,4 +1,4 @@
-"""Tests for ``hasys volume``: the plan for two nodes, the DRBD and systemd files, and the preflight checks."""
+"""Tests for ``hasys data volume``: the plan for two nodes, the DRBD and systemd files, and the preflight checks."""
 
 import json
 import re
@@ -26,7 +26,7 @@ from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.cli.simulated_volumes import PLAN, VolumeSteps, respond_ready, volume_manifest
 from tests.support.messages import has_message, pattern
 
-CREATE_ARGS = ("volume", "create", "data", "-g", "db", "--mount", "/srv/db")
+CREATE_ARGS = ("data", "volume", "create", "data", "-g", "db", "--mount", "/srv/db")
 
 
 @proves("D1")
@@ -110,7 +110,7 @@ def test_second_volume_can_be_created_in_same_group(hasys: Run, simulated: Simul
         checked["unrouted"] = ["192.0.2.1/29", "192.0.2.2/29"]
         VolumeSteps(simulated, lambda _, node, __, response=checked: {**response, "host": node})
         args = ("--mount", f"/srv/{name}", "--disk", f"/dev/{name}")
-        result = hasys("volume", "create", name, "-g", "db", *args)
+        result = hasys("data", "volume", "create", name, "-g", "db", *args)
         assert result.exit_code == 0, result.output
     assert simulated.names("ReplicatedVolume") == ["data", "logs"]
 
@@ -231,15 +231,15 @@ def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, simulated: Si
 
     VolumeSteps(simulated, respond)
     simulated.apply(group_manifest("db"), volume_manifest("data"))
-    heading, first, second, *notes = hasys("volume", "status").output.splitlines()
+    heading, first, second, *notes = hasys("data", "status").output.splitlines()
     assert re.split(" {2,}", heading) == ["VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "OUT OF SYNC", "TIME LEFT"]
     assert first.split() == ["data", "n1", "Primary", "UpToDate", "SyncSource", "4GiB", "1h6m"]
     assert second.split()[:3] == ["data", "n2", "-"]
     assert notes == ["data on n2: is not available to run the command"]
     assert max(map(len, (heading, first, second))) <= 80
-    (listed_volume,) = json.loads(hasys("volume", "status", "data", "-o", "json").output)
+    (listed_volume,) = json.loads(hasys("data", "status", "data", "-o", "json").output)
     assert listed_volume["nodes"][0]["outOfSync"] == 1 << 32
-    assert hasys("volume", "status", "other").exit_code == 1
+    assert hasys("data", "status", "other").exit_code == 1
 
 
 def test_status_names_the_node_that_lacks_the_fence_peer_handler(hasys: Run, simulated: SimulatedCluster) -> None:
@@ -247,7 +247,7 @@ def test_status_names_the_node_that_lacks_the_fence_peer_handler(hasys: Run, sim
     state["fencing_settings"] = drbd_fencing.list_settings(12, 9)
     VolumeSteps(simulated, lambda step, node, arguments: {**state, "waits_for_hold": node == "n1"})
     simulated.apply(group_manifest("db"), volume_manifest("data"))
-    output = hasys("volume", "status").output
+    output = hasys("data", "status").output
     assert re.search(pattern("cli_volume.no_fencing", volume="data", names="n2"), output)
     assert output.splitlines()[-2:] == [
         "  net { fencing resource-and-stonith; }",

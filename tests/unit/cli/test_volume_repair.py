@@ -1,4 +1,4 @@
-"""Tests for resolving a split brain, and for verifying, growing and removing a volume with ``hasys volume``."""
+"""Tests for resolving a split brain, and for verifying, growing and removing a volume with ``hasys data volume``."""
 
 import fcntl
 import os
@@ -64,7 +64,7 @@ def test_split_brain_is_reported_with_command_to_resolve_it(
     hasys: Run, prepare_replies: Callable[..., VolumeSteps]
 ) -> None:
     prepare_replies(connect_n1={"why": "split brain"}, connect_n2={"why": ""}, state=replica_state())
-    result = hasys("volume", "connect", "data")
+    result = hasys("data", "volume", "connect", "data")
     assert result.exit_code == 1
     assert result.stderr.endswith(english("volume_workflow.split_brain", volume="data", names="n1|n2") + "\n")
 
@@ -122,7 +122,7 @@ def test_victims_data_is_backed_up_before_it_is_discarded(
         "state_n2": [replica_state("Primary"), replica_state("Primary", "SyncSource")],
     }
     nodes = prepare_replies(**states, set_aside=[half, complete], quarantine={"id": "q1"}, connect={"why": ""})
-    result = hasys("volume", "resolve", "data", "--victim", "n1")
+    result = hasys("data", "volume", "resolve", "data", "--victim", "n1")
     assert result.exit_code == 0, result.output
     assert executed_steps(nodes)[:5] == ["let_go n1", "set_aside n1", "set_aside n1", "quarantine n1", "discard n1"]
     assert has_message(result.output, "volume_workflow.image_quarantined", entry="q1")
@@ -166,7 +166,7 @@ def test_nothing_is_discarded_when_a_precondition_fails(
     expected_steps: list[str],
 ) -> None:
     nodes = prepare_replies(**responses)
-    result = hasys("volume", "resolve", "data", "--victim", "n1")
+    result = hasys("data", "volume", "resolve", "data", "--victim", "n1")
     assert (result.exit_code, message in result.stderr, executed_steps(nodes)) == (1, True, expected_steps), (
         result.output
     )
@@ -175,7 +175,7 @@ def test_nothing_is_discarded_when_a_precondition_fails(
 def test_victim_must_be_a_node_of_the_group(hasys: Run, prepare_replies: Callable[..., VolumeSteps]) -> None:
     nodes = prepare_replies(state=replica_state())
     assert has_message(
-        hasys("volume", "resolve", "data", "--victim", "w").stderr,
+        hasys("data", "volume", "resolve", "data", "--victim", "w").stderr,
         "volume_workflow.unknown_victim",
         node="w",
         group="db",
@@ -193,12 +193,12 @@ def test_verify_fails_on_differing_blocks_and_repair_copies_from_active(
         verify=replica_state(connection="Connected", behind=4),
         renew=replica_state(),
     )
-    result = hasys("volume", "verify", "data")
+    result = hasys("data", "verify", "data")
     assert (
         result.exit_code,
         has_message(result.stderr, "volume_workflow.replicas_differ", volume="data", amount="4KiB"),
     ) == (1, True)
-    assert has_message(hasys("volume", "verify", "data", "--repair").stdout, "volume_workflow.repaired", node="n2")
+    assert has_message(hasys("data", "verify", "data", "--repair").stdout, "volume_workflow.repaired", node="n2")
 
 
 def test_free_space_is_checked_on_both_nodes_before_either_grows(
@@ -206,21 +206,21 @@ def test_free_space_is_checked_on_both_nodes_before_either_grows(
 ) -> None:
     connected = {"state_n1": replica_state("Primary", "Connected"), "state_n2": replica_state(connection="Connected")}
     nodes = prepare_replies(**connected, may_extend_n2="the volume group of /dev/vg0/data has 1GiB left")
-    result = hasys("volume", "grow", "data", "--size", "20G")
+    result = hasys("data", "volume", "grow", "data", "--size", "20G")
     assert "n2: the volume group" in result.stderr
     assert {step.split()[0] for step in executed_steps(nodes)} == {"may_extend"}
     nodes = prepare_replies(**connected, grow={"before": 1 << 30, "after": 1 << 31})
     grown = english("volume_workflow.grown", volume="data", old_size="1GiB", size="2GiB")
-    assert hasys("volume", "grow", "data", "--size", "2G").stdout == f"{grown}\n"
+    assert hasys("data", "volume", "grow", "data", "--size", "2G").stdout == f"{grown}\n"
     assert executed_steps(nodes)[-1] == "grow n1"
 
 
 def test_remove_keeps_data_unless_volume_name_is_repeated(
     hasys: Run, simulated: SimulatedCluster, prepare_replies: Callable[..., VolumeSteps]
 ) -> None:
-    assert hasys("volume", "remove", "data", "--erase", "yes").exit_code == 2
+    assert hasys("data", "volume", "remove", "data", "--erase", "yes").exit_code == 2
     prepare_replies(known={"plan": PLAN.to_json()}, unmake={"left": "/dev/sdb1"})
-    result = hasys("volume", "remove", "data")
+    result = hasys("data", "volume", "remove", "data")
     assert (simulated.names("Group"), simulated.names("ReplicatedVolume")) == (["db"], [])
     assert has_message(result.stdout, "volume_workflow.data_kept", node="n1", path="/dev/sdb1"), result.output
 

@@ -1,4 +1,4 @@
-"""Tests for ``hasys what-if`` and ``--dry-run``, which describe what would happen and change nothing."""
+"""Tests for ``hasys doctor what-if`` and ``--dry-run``, which describe what would happen and change nothing."""
 
 import json
 
@@ -53,7 +53,7 @@ def test_what_if_simulates_loss_of_each_node(hasys: Run, gated: SimulatedCluster
         return f"{gate}; " + english("cli_what_if.not_redundant", cause=cause)
 
     gated.add_member(Member("spare", "Observer", ("192.0.2.6",)))
-    gate, result = "n3: precondition replica: 87 is less than 95", hasys("what-if")
+    gate, result = "n3: precondition replica: 87 is less than 95", hasys("doctor", "what-if")
     assert result.exit_code == 0, result.output
     assert result.stdout.splitlines() == [
         "LOST   GROUP  NOW  THEN  EXPECTED  AT MOST  REASON",
@@ -66,7 +66,7 @@ def test_what_if_simulates_loss_of_each_node(hasys: Run, gated: SimulatedCluster
 
 
 def test_json_contains_every_field_of_forecast(hasys: Run, gated: SimulatedCluster) -> None:
-    (forecast,) = json.loads(hasys("what-if", "node/n1", "-o", "json").stdout)
+    (forecast,) = json.loads(hasys("doctor", "what-if", "node/n1", "-o", "json").stdout)
     assert forecast["lost"] == "n1"
     preconditions = {"n3": "precondition replica: 87 is less than 95"}
     alone = f"n1: Lost, no keep-alive; n3: {preconditions['n3']}"
@@ -78,9 +78,9 @@ def test_json_contains_every_field_of_forecast(hasys: Run, gated: SimulatedClust
 
 def test_what_if_simulates_loss_of_one_interface(hasys: Run, simulated: SimulatedCluster) -> None:
     simulated.status_builder.metrics.put("n1", mpb.NodeFigures(addresses={"192.0.2.1": "eth0"}))
-    assert "\nn1 eth0  web    n1   n2 " in hasys("what-if", "n1", "--interface", "eth0").stdout
+    assert "\nn1 eth0  web    n1   n2 " in hasys("doctor", "what-if", "n1", "--interface", "eth0").stdout
     assert simulated.sent(api.WhatIfRequest)[0].unplugged == api.NodeInterface(node="n1", interface="eth0")
-    assert hasys("what-if", "--interface", "eth0").exit_code == 2
+    assert hasys("doctor", "what-if", "--interface", "eth0").exit_code == 2
 
 
 @pytest.mark.parametrize(
@@ -90,9 +90,9 @@ def test_what_if_simulates_loss_of_one_interface(hasys: Run, simulated: Simulate
         ("failover web --force --to n2", "n1", "n2"),
         ("resolve web --node n2 --role active", "n1", "n2"),
         ("fence-confirm n1", "-", "n2"),
-        ("pause web", "n1", "n1"),
+        ("maintenance on --failover-only web", "n1", "n1"),
         ("retry web", "n1", "n1"),
-        ("drain n1", "n1", "n2"),
+        ("maintenance on --evacuate n1", "n1", "n2"),
     ],
 )
 def test_dry_run_creates_no_operation_and_needs_no_confirmation(

@@ -19,7 +19,7 @@ DISCOVERED = {
     "port": "3306",
     "config-folder": "/etc/mysql",
 }
-"""The answers that ``hasys module install`` would discover on the server."""
+"""The answers that ``hasys protect --module`` would discover on the server."""
 
 
 def _render(**answers: str) -> pb.Made:
@@ -48,7 +48,7 @@ def test_answers_are_rendered_as_manifest_with_preparation_steps() -> None:
 
 def test_install_command_is_offered_when_answers_need_discovery() -> None:
     result = _render(address="192.0.2.9/24")
-    command = "hasys module install mariadb --group db --node n1 --node n2 --set address=192.0.2.9/24"
+    command = "hasys protect --module mariadb --group db --node n1 --node n2 --set address=192.0.2.9/24"
     assert (result.command, result.text) == (command, "")
     assert "--set folder=/srv/mysql" in _render(address="192.0.2.9/24", **DISCOVERED).command
     assert "--set data=disk" in _render(address="192.0.2.9/24", data="disk").command

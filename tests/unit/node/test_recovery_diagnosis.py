@@ -254,14 +254,14 @@ CASES = {
     "interrupted, but serving": (cluster("Running", record={}), ALL, "nothing"),
     "interrupted elsewhere": (cluster("Failed", "Retry:n1", record={"group": "", "host": "pc"}), ALL, "Retry n1"),
     "new machine awaited": (
-        cluster("Failed", "Retry:n1", record={"group": "", "command": "hasys member replace"}),
+        cluster("Failed", "Retry:n1", record={"group": "", "command": "hasys node replace"}),
         ALL,
         "Retry n1",
     ),
     "hasys is stopped": (Situation(node="n2", stopped_roles=["store"]), ALL, "StartHasys n2"),
     "stopped and alone": (alone(stopped_roles=["guard"]), ALL, "StartHasys n2 NodeOff"),
     "interrupted restore": (
-        alone(stopped_roles=["store"], restore_remedy="hasys restore"),
+        alone(stopped_roles=["store"], restore_remedy="hasys cluster restore"),
         ALL,
         "FinishCommand Remedy",
     ),

@@ -1,4 +1,4 @@
-"""The unit that continues ``hasys rolling`` after a reboot."""
+"""The unit that continues ``hasys cluster patch`` after a reboot."""
 
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,4 +1,4 @@
-"""Test ``hasys run`` as an operation, which starts on a live node and ends with its report or at a deadline."""
+"""Test ``hasys node exec`` as an operation, which starts on a live node and ends with its report or at a deadline."""
 
 from dataclasses import replace
 

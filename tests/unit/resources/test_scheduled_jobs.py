@@ -60,7 +60,7 @@ def n2(tmp_path: Path) -> Server:
         ("root pg_dump shop", False),
         ("root find /var/log/mysql /var/www2 -delete", False),
         ("root tar cf /backup/all.tar /var", False),
-        ("root hasys backup /var/www/cluster", False),
+        ("root hasys cluster backup /var/www/cluster", False),
         ("root /opt/loop.sh", False),
     ],
 )

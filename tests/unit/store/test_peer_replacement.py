@@ -77,7 +77,7 @@ def test_new_machine_is_drained_before_it_joins(config: NodeConfig, was_drained:
         state = peer_replacement.build_state(machine, config, request)
     assert any(obj.node.spec.drained for obj in state.objects)
     remedies = [record.remedy for obj in state.objects for record in obj.cluster.status.unfinished_commands]
-    assert remedies == ["hasys member replace n2 n2 --address 192.0.2.15"] * count
+    assert remedies == ["hasys node replace n2 n2 --address 192.0.2.15"] * count
 
 
 def test_empty_machine_is_never_the_first_copy(config: NodeConfig) -> None:

@@ -113,7 +113,7 @@ def test_directory_replica_that_missed_last_batch_blocks_move() -> None:
 
 
 def test_blocked_group_does_not_block_move_that_lets_its_node_rejoin() -> None:
-    """After ``hasys site yield``, dr1 is lost until the first site has done a switchover to itself."""
+    """After ``hasys cluster site yield``, dr1 is lost until the first site has done a switchover to itself."""
     sites = TwoSites("n1", "n2", "dr1", active="dr1")
     sites.add_directory("dr1", n1=20, n2=20)
     sites.lost.add("dr1")

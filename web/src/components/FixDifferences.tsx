@@ -35,7 +35,7 @@ export default function FixDifferences({ cluster, group, active, onClose }: FixD
           buildTask={async () => ({
             node: pickTaskNode(cluster),
             title,
-            arguments: ['diff', group, '--fix'],
+            arguments: ['doctor', 'diff', group, '--fix'],
           })}
           action={t('differences.fixApply')}
           explainNoWork={({ effects }) => !effects?.length && t('differences.nothingToFix')}

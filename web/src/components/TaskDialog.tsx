@@ -47,7 +47,7 @@ export default function TaskDialog({ cluster, task, error }: ShownTask) {
         {isWaiting && (
           <div>
             <p>{t('tasks.approve')}</p>
-            <ShellCommand text={`hasys approve ${task.id}`} />
+            <ShellCommand text={`hasys manager approve ${task.id}`} />
             <p className="quiet small" style={{ marginTop: 8 }}>
               {t('tasks.approveHint')}
             </p>

@@ -47,7 +47,7 @@ export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitor
       await tasks.run({
         node: nodes[0] ?? '',
         title,
-        arguments: ['try', ...monitor],
+        arguments: ['doctor', 'monitor', ...monitor],
         input: manifest && JSON.stringify(manifest),
       })
       return [] // The task's dialog shows the result.

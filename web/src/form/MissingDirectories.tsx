@@ -51,7 +51,7 @@ export function MissingDirectories({ cluster, missing, onChange }: MissingDirect
         const task = await tasks.query({
           node,
           title,
-          arguments: ['run', node, '--', 'mkdir', '-p', '--', path],
+          arguments: ['node', 'exec', node, '--', 'mkdir', '-p', '--', path],
         })
         if (task.state !== 'Succeeded') break
       }

@@ -52,7 +52,7 @@ export default function Tasks() {
       header: t('tasks.untitled'),
       cell: (row) => (
         <Anchor component="button" size="sm" ta="left" onClick={() => open.mutate(row)}>
-          {row.task.spec?.title || `hasys ${row.task.spec?.arguments[0]}`}
+          {row.task.spec?.title || `hasys ${row.task.spec?.arguments.slice(0, 2).join(' ')}`}
         </Anchor>
       ),
     },

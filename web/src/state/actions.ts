@@ -247,7 +247,7 @@ export function toArguments(spec: OperationInit): string[] {
   return [
     ...(commands[type ?? Type.Unspecified] ?? []),
     ...(acceptLoss ? ['--accept-loss'] : []),
-    ...(acceptMixture ? ['--accept-mixture'] : []),
+    ...(acceptMixture ? ['--accept-inconsistent'] : []),
     ...(reason ? [`--reason=${reason}`] : []),
   ]
 }

@@ -32,8 +32,8 @@ export interface JoinRequest {
 export function parseJoinTask(task: Task): JoinRequest | undefined {
   const words = task.spec?.arguments ?? []
   const [command, first = '', second = '', third = ''] = words
-  if (command === 'invite') return { name: first, waits: false }
-  if (command !== 'member') return undefined
+  if (command !== 'node') return undefined
+  if (first === 'invite') return { name: second, waits: false }
   if (first === 'replace') return { name: third, old: second, waits: true }
   return first === 'add' ? { name: second, waits: words.includes('--include') } : undefined
 }

@@ -144,6 +144,6 @@ _SETUP_OPTIONS = plain_words(
 )
 
 
-@step("adopt * --describe-node", _SETUP_OPTIONS, ReplyFormat(str, _check_json), timeout=60)
+@step("protect --from * --describe-node", _SETUP_OPTIONS, ReplyFormat(str, _check_json), timeout=60)
 def describe_setup(product: str, config: str, unit: str) -> str:
     """Return the node's setup of another product, as one line of JSON."""

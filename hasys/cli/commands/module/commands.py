@@ -29,7 +29,6 @@ from hasys.cli.feature_table import PLAN_MODULE_SETTINGS
 from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
@@ -110,7 +109,7 @@ def show(name: str) -> None:
     print_table(("PARAMETER", "TYPE", "DEFAULT", "MEANING"), rows)
 
 
-@module.command(hidden=True)
+@click.command()
 @click.argument("name", metavar="MODULE|DIRECTORY|FILE", shell_complete=_complete_module_name)
 @click.option(
     "--set",
@@ -130,10 +129,9 @@ def show(name: str) -> None:
     metavar="NODE",
     help="A server to run on. Repeat for each, starting with the preferred one. Default: all servers.",
 )
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="FILE",
     help="Write the manifest to FILE instead of applying it.",
@@ -305,10 +303,9 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
 
 @module.command()
 @click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False), metavar="DIRECTORY")
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="FILE",
     help="File to write. Default: NAME-VERSION.hasys.",

@@ -11,7 +11,6 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
-from hasys.cli.renamed_options import RenamedChoice, renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -44,11 +43,10 @@ def new() -> None:
     help="The PostgreSQL cluster, as pg_lsclusters names it, or its data directory. Default: the only one on this "
     "server.",
 )
-@renamed_option(
+@click.option(
     "--without-standby",
     "alone",
-    former="--alone",
-    type=RenamedChoice({"continue": "GoOn", "wait": "Wait"}),
+    type=click.Choice(["continue", "wait"], case_sensitive=False),
     help="What to do when only one replica is left: keep committing (continue), or block commits until there is a "
     "second one (wait).",
 )
@@ -60,10 +58,9 @@ def new() -> None:
 )
 @site_address_option
 @click.option("--group", default="db", show_default=True, metavar="NAME", help="Name of the group.")
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="FILE",
     help="Manifest file to write. Default: GROUP.yaml.",
@@ -143,10 +140,9 @@ def postgresql(
 @click.option(
     "--group", default="", metavar="NAME", help="The volume's group, if several groups have a volume of that name."
 )
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     default="mariadb.yaml",
     show_default=True,
@@ -203,10 +199,9 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
     help="Wait for the other servers only when a program syncs. Faster, but a failover can lose unsynced changes.",
 )
 @click.option("--group", default="data", show_default=True, metavar="NAME", help="Name of the group.")
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="FILE",
     help="Manifest file to write. Default: GROUP.yaml.",

@@ -9,7 +9,6 @@ import click
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.output_translation import echo, translate
-from hasys.cli.renamed_options import RenamedChoice
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -26,6 +25,9 @@ from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.replicated_postgresql import check_standbys, render_manifest
 from hasys.workflows.node_selection import select_replica_nodes
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address, resolve_addresses
+
+WITHOUT_STANDBY = {"continue": "GoOn", "wait": "Wait"}
+"""The manifest's value for each answer."""
 
 
 def prepare(
@@ -51,7 +53,9 @@ def prepare(
                 address=read_ip.ip,
             )
         )
-    alone = alone or (_prompt_no_standby_policy() if sys.stdin.isatty() and address is None else "GoOn")
+    alone = WITHOUT_STANDBY.get(alone or "") or (
+        _prompt_no_standby_policy() if sys.stdin.isatty() and address is None else "GoOn"
+    )
     nodes = run_with_client(lambda client: select_replica_nodes(client, local_node))
     addresses = run_with_client(lambda client: resolve_addresses(client, nodes, virtual_ip, site_addresses))
     run_with_client(lambda client: check_standbys(client, nodes, name, installation.version, installation.config))
@@ -131,13 +135,12 @@ def _prompt_no_standby_policy() -> str:
             "until a second replica is available.",
         )
     )
-    return str(
-        click.prompt(
-            translate(msg("cli_new.ask_alone_policy", "When only one replica is left")),
-            type=RenamedChoice({"continue": "GoOn", "wait": "Wait"}),
-            default="continue",
-        )
+    answer = click.prompt(
+        translate(msg("cli_new.ask_alone_policy", "When only one replica is left")),
+        type=click.Choice(WITHOUT_STANDBY, case_sensitive=False),
+        default="continue",
     )
+    return WITHOUT_STANDBY[answer]
 
 
 def local_node_name() -> str:

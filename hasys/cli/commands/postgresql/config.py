@@ -13,7 +13,6 @@ from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output.database_config import describe_configuration
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import echo, translate
-from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_settings import Setting, SettingSource
 from hasys.workflows.postgresql.settings import Servers, change_settings, list_settings, set_sharing
@@ -140,9 +139,7 @@ def _change(name: str, changes: Mapping[str, str | None], node: str) -> None:
 
 @config.command(short_help="Make the standbys follow the primary's configuration.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
-@renamed_option(
-    "--disable", "off", former="--off", is_flag=True, help="Stop sharing. Each server keeps the files that it has."
-)
+@click.option("--disable", "off", is_flag=True, help="Stop sharing. Each server keeps the files that it has.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @context_option
 def share(name: str, off: bool, yes: bool) -> None:

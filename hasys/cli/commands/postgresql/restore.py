@@ -14,7 +14,6 @@ from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output.database_restore import describe_restore
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, translate
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam
 from hasys.model.coded_messages import msg
@@ -39,10 +38,9 @@ _LSN = re.compile(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")
 @click.option("--backup", default="", metavar="LABEL", help="Backup to start from. Default: the newest suitable one.")
 @click.option("--timeline", type=click.IntRange(1, 2**32 - 1), metavar="NUMBER",
               help="Timeline to follow. Default: the one that was current at the target.")  # fmt: skip
-@renamed_option(
+@click.option(
     "--node",
     "node",
-    former="--on",
     type=NODE,
     default="",
     metavar="NODE",

@@ -10,7 +10,6 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE
 from hasys.cli.output_translation import echo, translate
-from hasys.cli.renamed_options import renamed_option
 from hasys.model.coded_messages import msg
 from hasys.model.major_upgrade_steps import Step, StepRequest
 from hasys.workflows.postgresql import upgrade as workflow
@@ -27,9 +26,7 @@ from hasys.workflows.postgresql.upgrade import Target
 @click.option("--data-directory", default="", metavar="PATH",
               help="The new data directory on every node. Default: the old path with the new version.")  # fmt: skip
 @click.option("--accept-slot-loss", is_flag=True, help="Upgrade even if logical replication slots are lost.")
-@renamed_option(
-    "--undo", "rollback", former="--rollback", is_flag=True, help="Return to the previous version and its data."
-)
+@click.option("--undo", "rollback", is_flag=True, help="Return to the previous version and its data.")
 @click.option("--finish", is_flag=True, help="Delete the previous version's data, which rules out a rollback.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @context_option

@@ -316,20 +316,20 @@ def command_lines(step: Step) -> list[list[str]]:
         return [[*command][1:] for is_end, command in groupby(words, lambda word: word == ";") if not is_end]
     forced = ["failover", group, "--force", "--to", node]
     forced += ["--accept-loss"] * step.has_risk(RiskKind.DATA_LOSS)
-    forced += ["--accept-mixture"] * step.has_risk(RiskKind.INCONSISTENT)
+    forced += ["--accept-inconsistent"] * step.has_risk(RiskKind.INCONSISTENT)
     arguments = {
         Action.END_MAINTENANCE: ["maintenance", "off", f"group/{group}" if group else f"node/{node}"],
-        Action.UNDRAIN: ["undrain", node],
+        Action.UNDRAIN: ["maintenance", "off", "--evacuate", node],
         Action.START: ["start", group, "--to", node],
         Action.RETRY: ["retry", group],
         Action.SWITCHOVER: ["switchover", group, "--to", node],
-        Action.CONFIRM_SITE: ["site", "confirm"],
+        Action.CONFIRM_SITE: ["cluster", "site", "confirm"],
         Action.CONFIRM_OFF: ["fence-confirm", node],
         Action.FAILOVER: forced,
         Action.OVERRIDE_QUORUM: forced,
-        Action.TAKE_OVER_SITE: ["site", "recover", "--others-are-off"],
-        Action.YIELD_SITE: ["site", "yield", node],
-        Action.RESOLVE_VOLUME: ["volume", "resolve", step.volume, "-g", group, "--victim", node],
+        Action.TAKE_OVER_SITE: ["cluster", "site", "recover", "--others-are-off"],
+        Action.YIELD_SITE: ["cluster", "site", "yield", node],
+        Action.RESOLVE_VOLUME: ["data", "volume", "resolve", step.volume, "-g", group, "--victim", node],
     }
     return [arguments[step.action]]
 

@@ -10,8 +10,7 @@ from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
-from hasys.cli.output.printing import output_option, print_message
-from hasys.cli.renamed_options import renamed_option
+from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
@@ -146,22 +145,6 @@ def create(
     run_with_client(lambda cluster: make(cluster, request, print_message))
 
 
-@volume.command(hidden=True)
-@click.argument("name", type=VOLUME, default="")
-@_GROUP_OPTION
-@output_option("table", "json")
-@context_option
-def status(name: str, group: str, output: str) -> None:
-    """Show the state of replicated volumes.
-
-    Lists the role, disk state and connection state on each node, the amount of data that is out of sync, and the time
-    left to resync it. Without NAME, shows all volumes.
-    """
-    from hasys.cli.commands.volume import status as view
-
-    run_with_client(lambda cluster: view.print_status(cluster, name, group, output))
-
-
 @volume.command()
 @click.argument("name", type=VOLUME)
 @_GROUP_OPTION
@@ -202,10 +185,9 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
     metavar="NODE",
     help="Node whose changes are saved in the image and then discarded.",
 )
-@renamed_option(
+@click.option(
     "--save-to",
     "aside",
-    former="--aside",
     default=DEFAULT_BACKUP_DIR,
     show_default=True,
     metavar="DIR",
@@ -228,26 +210,6 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
     run_with_client(
         lambda cluster: with_volume(
             cluster, name, group, lambda info: repair.resolve(cluster, info, victim, aside, print_message)
-        )
-    )
-
-
-@volume.command(hidden=True)
-@click.argument("name", type=VOLUME)
-@_GROUP_OPTION
-@click.option("--repair", is_flag=True, help="Overwrite the blocks that differ with the data of the Active.")
-@context_option
-def verify(name: str, group: str, repair: bool) -> None:
-    """Compare all blocks of both replicas while the volume is in use.
-
-    The exit status is 1 if blocks differ.
-    """
-    from hasys.workflows.volumes import repair as repair_module
-    from hasys.workflows.volumes.lookup import with_volume
-
-    run_with_client(
-        lambda cluster: with_volume(
-            cluster, name, group, lambda info: repair_module.verify(cluster, info, print_message, repair=repair)
         )
     )
 

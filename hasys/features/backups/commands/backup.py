@@ -10,7 +10,6 @@ from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_even_
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP
-from hasys.cli.renamed_options import renamed_option
 from hasys.features.backups.commands.dialog import TerminalDialog
 from hasys.features.backups.commands.repository import repository_options
 from hasys.features.backups.workflow.data import setup, setup_plan
@@ -40,9 +39,7 @@ class _DaysParam(DurationParam):
 @click.option("--keep", type=_DaysParam(), metavar="DURATION", help="How long to keep each backup. Default: 30d.")
 @click.option("--append-only/--no-append-only", default=None,
               help="Whether the repository refuses deletions, so that hasys deletes no old backups.")  # fmt: skip
-@renamed_option(
-    "--disable", "off", former="--off", is_flag=True, help="Turn the backups off. The repository stays as it is."
-)
+@click.option("--disable", "off", is_flag=True, help="Turn the backups off. The repository stays as it is.")
 @click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing.")
 @click.option("--yes", "-y", is_flag=True,
               help="Do not ask for confirmation, such as to install packages or to restart PostgreSQL.")  # fmt: skip

@@ -17,7 +17,6 @@ from hasys.cli.commands.postgresql.restore import restore as restore_database
 from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.time_arguments import TimeParam
 from hasys.features.backups.commands.put_back import put_back
 from hasys.features.backups.commands.repository import repository_options
@@ -76,10 +75,9 @@ class _Options:
               help="Return to this time, such as '2030-01-31 14:05:30', 14:05 or 10m.")  # fmt: skip
 @click.option("--backup", default="", metavar="ID", help="Restore this backup. 'hasys data backups' lists them.")
 @click.option("--latest", is_flag=True, help="Restore the newest backup.")
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     default="",
     metavar="DIR",
     help="Copy the files to this new directory, and change nothing else.",
@@ -88,10 +86,9 @@ class _Options:
               help="Put this quarantine entry back into service. Give it twice for files and a database.")  # fmt: skip
 @click.option("--undo", is_flag=True, help="Return to the data that the last restore of the whole group replaced.")
 @click.option("--cancel", is_flag=True, help="Cancel a restore that has not changed any data yet.")
-@renamed_option(
+@click.option(
     "--node",
     "node",
-    former="--on",
     type=NODE,
     default="",
     metavar="NODE",

@@ -15,7 +15,7 @@ from hasys.util import systemd
 DROP_IN_NAME = "zz-hasys-adopted.conf"
 _COMMENT = """\
 # hasys has taken over the service that this unit managed, and the two must not run together.
-# 'hasys adopt {product} --revert' hands the service back and removes this file.
+# 'hasys protect --from {product} --undo' hands the service back and removes this file.
 """
 _SETTINGS = """
 [Service]

@@ -13,7 +13,6 @@ from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.confirmation import confirm
 from hasys.cli.output.printing import print_message
-from hasys.cli.renamed_options import renamed_option
 from hasys.features.migration import workflow
 from hasys.features.migration.adoption.cluster_review import review_plan
 from hasys.features.migration.adoption.product import AdoptionPlan, Inspection
@@ -30,9 +29,7 @@ from hasys.workflows.node_calls import call_step, run_on_node
 
 @click.command()
 @click.argument("product", type=click.Choice(PRODUCT_NAMES, case_sensitive=False), metavar="PRODUCT")
-@renamed_option(
-    "--undo", "revert", former="--revert", is_flag=True, help="Hand the service back to PRODUCT, and delete its groups."
-)
+@click.option("--undo", "revert", is_flag=True, help="Hand the service back to PRODUCT, and delete its groups.")
 @click.option("--config", default="", metavar="FILE", help="Configuration of PRODUCT. Default: the one that it uses.")
 @click.option("--unit", default="", metavar="UNIT", help="The systemd unit of PRODUCT, if it has an unusual name.")
 @click.option("--dry-run", is_flag=True, help="Show the plan, without changing anything.")

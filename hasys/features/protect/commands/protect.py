@@ -24,7 +24,6 @@ from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.interrupts import multi_step
 from hasys.cli.lazy_group import CommandWithForms
 from hasys.cli.output_translation import translate
-from hasys.cli.renamed_options import renamed_option
 from hasys.cli.site_address_option import site_address_option
 from hasys.features.protect.commands import addition, flow, guest, jobs, proposal, selection, storage_choice
 from hasys.features.protect.commands.directory_checks import with_directory_obstacles
@@ -142,10 +141,9 @@ def _resolve_skipped(words: Sequence[str], *, prefers_paths: bool = False) -> tu
 @keep_settings_option
 @click.option("--force", is_flag=True, help="Continue although the inspection has found obstacles.")
 @click.option("--dry-run", is_flag=True, help="Inspect, check and show the proposal, without changing anything.")
-@renamed_option(
+@click.option(
     "--save-to",
     "out",
-    former="--out",
     type=click.Path(path_type=Path),
     metavar="FILE",
     help="Also write the group's manifest to this new file.",

@@ -99,7 +99,7 @@ class DisasterEnv:
                 raise Violation(f"{resource} on two nodes at once: {overlap}")
 
     def check_announced_loss(self, transcript: str) -> None:
-        """Check that the remote replica has every write up to the time that ``hasys site recover`` announced."""
+        """Check that the remote replica has each write up to the time that ``hasys cluster site recover`` announced."""
         announcement = _ANNOUNCED_LOSS.search(transcript)
         if announcement is None:
             assert not re.search(rf"\b{GROUP} .*{LOST_AFTER}", transcript), f"unparsed announcement: {transcript}"

@@ -22,7 +22,7 @@ def respond(env: DisasterEnv) -> str:
     remote, primary = env.status(REMOTE_NODE), _primary_site_status(env)
     if contested := next((s for s in (primary, remote) if s is not None and s["cluster"]["rival"]), None):
         node = _powered_primary_site_node(env) if contested is primary else REMOTE_NODE
-        return _run(env, node, "site", "yield", node, "--yes")
+        return _run(env, node, "cluster", "site", "yield", node, "--yes")
     for status, site, name in ((primary, "home", ""), (remote, "there", REMOTE_SITE)):
         if status is not None and _is_serving(status) and status["cluster"]["behind"] and _is_led_by(status, name):
             return _run(env, REMOTE_NODE if site == "there" else _powered_primary_site_node(env), *move_arguments(site))
@@ -36,7 +36,7 @@ def respond(env: DisasterEnv) -> str:
         return (
             ""
             if _is_led_by(remote, REMOTE_SITE)
-            else _run(env, _powered_primary_site_node(env), "site", "confirm", "--yes")
+            else _run(env, _powered_primary_site_node(env), "cluster", "site", "confirm", "--yes")
         )
     if (
         env.is_powered(REMOTE_NODE)
@@ -64,7 +64,7 @@ def confirm_wrongly(env: DisasterEnv) -> str:
         and has_message(group_of(primary, GROUP)["reason"], AWAITING_CONFIRMATION)
     ):
         env.begin_split_brain()
-        return _run(env, _powered_primary_site_node(env), "site", "confirm", "--yes")
+        return _run(env, _powered_primary_site_node(env), "cluster", "site", "confirm", "--yes")
     return ""
 
 
@@ -82,13 +82,13 @@ def start_move(env: DisasterEnv, site: str) -> None:
 
 def move_arguments(site: str) -> tuple[str, ...]:
     """Return the arguments of the command that moves all groups to a site."""
-    return "site", "move", REMOTE_SITE if site == "there" else "n1", "--yes", "--stop-time", "30s"
+    return "cluster", "site", "move", REMOTE_SITE if site == "there" else "n1", "--yes", "--stop-time", "30s"
 
 
 def _recover(env: DisasterEnv, node: str) -> str:
-    """Run ``hasys site recover``, on another node if the command asks for that, and check the announced loss."""
+    """Run ``hasys cluster site recover``, on another node if it asks for that, and check the announced loss."""
     config = str(env.cluster.folder / node / "node.yaml")
-    transcript = _run(env, node, "site", "recover", "--config", config, "--yes", "--others-are-off")
+    transcript = _run(env, node, "cluster", "site", "recover", "--config", config, "--yes", "--others-are-off")
     if other := re.search(pattern("site_recovery.other_member_first", node=re.compile(r"(\w+)")), transcript):
         return _recover(env, other[1])
     if node == REMOTE_NODE:

@@ -159,7 +159,7 @@ def process_scan_load(target: LoadTarget) -> Iterator[LivenessCheck]:
         ) as check_alive:
             yield check_alive
     finally:
-        target.env.cluster.hasys("delete", "-f", "-", feed=manifest)
+        target.env.cluster.hasys("config", "delete", "-f", "-", feed=manifest)
 
 
 @contextmanager

@@ -166,12 +166,12 @@ def drain(world: World, rng: Random) -> None:
     node = rng.choice(world.cluster.nodes)
     world.drained.add(node)
     _note_fault(world)  # Unlike a switchover, a drain does not wait for an asynchronous replica.
-    world.command(_terminal(world, rng), "drain", node, "--timeout", "90s")
+    world.command(_terminal(world, rng), "maintenance", "on", "--evacuate", node, "--timeout", "90s")
 
 
 @_step(1, lambda world: _has_terminal(world) and world.workload(Directory.name))
 def compare(world: World, rng: Random) -> None:
-    world.command(_terminal(world, rng), "directory", "compare", f"{Directory.name}/data", "--timeout", "60s")
+    world.command(_terminal(world, rng), "data", "verify", f"{Directory.name}/data", "--timeout", "60s")
 
 
 @_step(2, lambda world: _has_terminal(world) and world.topology.witness)
@@ -208,7 +208,7 @@ def delete_and_apply(world: World, rng: Random) -> None:
     restore(world, rng)
     workload = rng.choice(world.workloads)
     if (active := world.active(workload.name)) in ("n1", "n2"):
-        world.command(active, "delete", "group", workload.name)
+        world.command(active, "config", "delete", "group", workload.name)
         world.command(active, "apply", "-f", "-", feed=workload.manifest(first_replica=active))
         world.unreportable.add(workload.name)  # A group that does not exist has no downtime.
         restore(world, rng)
@@ -328,7 +328,7 @@ def split_and_yield(world: World, rng: Random, yielding: str) -> None:
     eventually(lambda: "" if (s := world.status("n1")) and s["cluster"]["rival"] else "none", "no status named a rival")
     if yielding == DR_SITE:  # The manager cannot learn what only that site served: its log is abandoned.
         world.unreportable.update(w.name for w in replicated if "home" not in w.serving_sites(since))
-    world.command("n1", "site", "yield", yielding, "--yes", timeout=400)
+    world.command("n1", "cluster", "site", "yield", yielding, "--yes", timeout=400)
     world.excuse_asynchronous_writes(split_at, time.time())
     restore(world, rng)
     world.split_brains[-1] = began, time.monotonic()
@@ -337,7 +337,7 @@ def split_and_yield(world: World, rng: Random, yielding: str) -> None:
 def _recover_at_dr_site(world: World) -> None:
     eventually(lambda: "a leader" if (s := world.status(DR_NODE)) and s["cluster"]["quorum"] else "", "quorum not lost")
     options = ("--config", world.config(DR_NODE), "--yes", "--others-are-off")
-    result = world.command(DR_NODE, "site", "recover", *options)
+    result = world.command(DR_NODE, "cluster", "site", "recover", *options)
     if result.status:
         raise Violation(f"site recover failed: {result.err}")
     for group, moment in _ANNOUNCED.findall(result.err):
@@ -346,7 +346,9 @@ def _recover_at_dr_site(world: World) -> None:
 
 
 def move_site(world: World, terminal: str, destination: str) -> None:
-    world.command(terminal, "site", "move", destination, "--yes", "--stop-time", "60s", "--timeout", "90s", timeout=400)
+    world.command(
+        terminal, "cluster", "site", "move", destination, "--yes", "--stop-time", "60s", "--timeout", "90s", timeout=400
+    )
 
 
 # Recovery.
@@ -377,7 +379,7 @@ def _repair(world: World) -> str:
         move_site(world, terminal, cluster["home"] or "n1")
         return "some members are behind"
     for node in sorted(world.drained):
-        if not world.command(terminal, "undrain", node).status:
+        if not world.command(terminal, "maintenance", "off", "--evacuate", node).status:
             world.drained.remove(node)
     if not_ready := members_not_ready(status):
         return not_ready

@@ -151,7 +151,7 @@ class Workload(ABC):
 
     def _reported_states(self, kind: str) -> dict[str, str]:
         with suppress(LabError, LookupError):
-            resource = json.loads(self.cluster.hasys("get", f"{kind}/service", "-g", self.name, "-o", "json"))
+            resource = json.loads(self.cluster.hasys("config", "get", f"{kind}/service", "-g", self.name, "-o", "json"))
             return {node: replica["state"] for node, replica in resource["status"]["copies"].items()}
         return {}
 
@@ -265,6 +265,7 @@ class Volume(_Files):
 
     def prepare(self) -> None:
         self.cluster.hasys(
+            "data",
             "volume",
             "create",
             "data",
@@ -284,7 +285,9 @@ class Volume(_Files):
         return [self._service()]
 
     def replicas(self, status: Status) -> dict[str, str]:
-        replicas = json.loads(self.cluster.hasys("get", "group", self.name, "-o", "json"))["status"].get("copies", {})
+        replicas = json.loads(self.cluster.hasys("config", "get", "group", self.name, "-o", "json"))["status"].get(
+            "copies", {}
+        )
         partner = replicas.get("data", {}).get("partner")
         return {group_of(status, self.name)["active"]: "Primary", **({partner: "InStep"} if partner else {})}
 
@@ -293,7 +296,14 @@ class Volume(_Files):
         is_split = any("cs:StandAlone" in self.cluster.machine(node).run("cat", "/proc/drbd") for node in self.nodes)
         if not (is_split and group["active"]):
             return ()
-        return "volume", "resolve", "data", "--victim", next(node for node in self.nodes if node != group["active"])
+        return (
+            "data",
+            "volume",
+            "resolve",
+            "data",
+            "--victim",
+            next(node for node in self.nodes if node != group["active"]),
+        )
 
     def write_manually(self, machine: Machine, number: int) -> None:
         """Promote the replica of a node that is cut off, and store a number in it."""

@@ -145,13 +145,13 @@ class World:
 
     def list_quarantine(self, node: str) -> list[dict[str, Any]]:
         """Return the complete entries of a node, the oldest first."""
-        listing = self._run(node, "quarantine", "list", "-o", "json", "--config", self.config(node))
+        listing = self._run(node, "data", "quarantine", "list", "-o", "json", "--config", self.config(node))
         if listing.status:
-            raise LabError(f"hasys quarantine list on {node}: {listing.err}")
+            raise LabError(f"hasys data quarantine list on {node}: {listing.err}")
         return [entry for entry in json.loads(listing.out) if entry["state"] == "Complete"]
 
     def quarantined(self, workload: Workload) -> set[int]:
-        """Return the numbers that an administrator can recover with ``hasys quarantine``, on all nodes so far."""
+        """Return the numbers that an administrator can recover with ``hasys data quarantine``, on all nodes so far."""
         for node in self.powered([name for name in workload.nodes if name not in self.unreadable]):
             listed = {entry["id"]: entry for entry in self.list_quarantine(node)}
             for key in [key for key in self._quarantined if key[0] == node and key[1] not in listed]:
@@ -167,9 +167,9 @@ class World:
         """Return the numbers in one quarantine entry."""
         machine, export = self.cluster.machine(node), EXPORTS / entry_id
         machine.run("mkdir", "-p", str(EXPORTS))
-        result = self._run(node, "quarantine", "export", entry_id, str(export), "--config", self.config(node))
+        result = self._run(node, "data", "quarantine", "export", entry_id, str(export), "--config", self.config(node))
         if result.status:
-            raise LabError(f"hasys quarantine export on {node}: {result.err}")
+            raise LabError(f"hasys data quarantine export on {node}: {result.err}")
         try:
             return workload.read_export(machine, export)
         finally:

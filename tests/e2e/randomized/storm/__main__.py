@@ -63,7 +63,7 @@ def _save_records(env: FailoverEnv, heartbeat_dir: Path, seed: int) -> Path:
             )
     for kind in ("all", "nodes", "operations", "events"):
         with suppress(LabError):  # The cluster may have no majority.
-            (directory / f"{kind}.yaml").write_text(env.cluster.hasys("get", kind, "-o", "yaml"))
+            (directory / f"{kind}.yaml").write_text(env.cluster.hasys("config", "get", kind, "-o", "yaml"))
     return directory
 
 

@@ -62,7 +62,7 @@ def check_store_writes(env: FailoverEnv, acknowledged: Sequence[str]) -> None:
     """Check that the store has every acknowledged write (S2)."""
     if not acknowledged:
         return
-    text = env.cluster.hasys("get", "delay", "-g", NOTES_GROUP, "-o", "json")
+    text = env.cluster.hasys("config", "get", "delay", "-g", NOTES_GROUP, "-o", "json")
     stored = {item["metadata"]["name"] for item in json.loads(text)["items"]}
     lost = [name for name in acknowledged if name not in stored]
     if lost:

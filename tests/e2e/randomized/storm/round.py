@@ -101,7 +101,7 @@ def run_round(env: FailoverEnv, heartbeat_dir: Path, faults: list[ScheduledFault
     for group in (NOTES_GROUP, DISK_GROUP):
         env.cluster.wait_running(group, timeout=RECOVERY_TIMEOUT_SECONDS)
     for name in injector.acknowledged:
-        env.cluster.hasys("delete", "delay", name, "-g", NOTES_GROUP)
+        env.cluster.hasys("config", "delete", "delay", name, "-g", NOTES_GROUP)
     return env.probe.outage(since).longest
 
 

@@ -209,7 +209,7 @@ def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Environment
     assert is_modified(n1), "the finding outlives the worker"
     lag = local_replica.read_lag(data_dir(n1), GROUP)
     assert lag is not None
-    assert lag.mixed, "'hasys site recover' does not start it"
+    assert lag.mixed, "'hasys cluster site recover' does not start it"
 
     n1.send(control_protocol.Promote(replace(pair.store.replica_set, permitted="n1"), 7))
     n1.send(

@@ -1,4 +1,4 @@
-"""Test how the agent executes ``hasys run``, with real processes (B11)."""
+"""Test how the agent executes ``hasys node exec``, with real processes (B11)."""
 
 import os
 from collections.abc import AsyncIterator, Iterator, Sequence

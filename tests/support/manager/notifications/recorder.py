@@ -102,13 +102,13 @@ def _record_common_scenarios(recorder: Recorder) -> None:
         time.sleep(OUTAGE_SECONDS + TAIL_SECONDS)
     with recorder.scenario("drain-and-reboot"):
         node = recorder.active_and_standby()[0]
-        recorder.hasys("drain", node)
+        recorder.hasys("maintenance", "on", "--evacuate", node)
         time.sleep(TAIL_SECONDS)
         lab.shutdown(node, "node", TIMEOUT_SECONDS)
         time.sleep(OUTAGE_SECONDS)
         lab.power_on(node)
         time.sleep(OUTAGE_SECONDS)
-        recorder.hasys("undrain", node)
+        recorder.hasys("maintenance", "off", "--evacuate", node)
     with recorder.scenario("reboot"):
         lab.shutdown(recorder.active_and_standby()[0], "node", TIMEOUT_SECONDS)
         time.sleep(OUTAGE_SECONDS)
@@ -186,7 +186,7 @@ def _record_postgresql() -> None:
         recorder = Recorder(database.cluster, "postgresql", "db")
         with recorder.scenario("backup-and-drill"):
             database.back_up()
-            recorder.hasys("drill", "db")
+            recorder.hasys("doctor", "drill", "db")
         _record_common_scenarios(recorder)
 
 
@@ -199,7 +199,7 @@ def _record_systemd() -> None:
         cluster.wait_redundant("web", TIMEOUT_SECONDS)
         with Recorder(cluster, "systemd", "web").scenario("rolling"):
             script = 'unit=hasys-demo-$(hostname); sleep 5; systemctl stop "$unit"; sleep 15; systemctl start "$unit"'
-            cluster.hasys("rolling", "--no-reboot", "--", "sh", "-c", script, timeout=3 * TIMEOUT_SECONDS)
+            cluster.hasys("cluster", "patch", "--no-reboot", "--", "sh", "-c", script, timeout=3 * TIMEOUT_SECONDS)
 
 
 LAYOUTS = {

@@ -16,7 +16,7 @@ export function DivergencePanel({ cluster, view }: { cluster: Cluster; view: Gro
   if (!view.divergedWrites.length) return null
   const group = view.name
   const node = getRespondingNodes(cluster).find((name) => name in view.nodes)
-  const resolveCommand = (side: string) => ['quarantine', 'resolve', group, '--keep', side, '--yes']
+  const resolveCommand = (side: string) => ['data', 'quarantine', 'resolve', group, '--keep', side, '--yes']
   const writes = <p>{describeDivergedWrites(view, i18n).join(' ')}</p>
   return (
     <Panel title={t('quarantine.choiceTitle')}>

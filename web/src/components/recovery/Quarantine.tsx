@@ -53,7 +53,7 @@ export function QuarantineRows({ cluster, node }: NodeProps) {
   const title = t('quarantine.of', { node })
   const list = useMutation({
     mutationFn: async () => {
-      const task = await tasks.query({ node, title, arguments: ['quarantine', 'list', '-o', 'json'] })
+      const task = await tasks.query({ node, title, arguments: ['data', 'quarantine', 'list', '-o', 'json'] })
       if (task.state !== 'Succeeded') return null
       return { entries: JSON.parse(task.output) as Entry[], warnings: task.errors }
     },
@@ -111,7 +111,7 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
           <Button
             variant="default"
             size="xs"
-            onClick={() => runTask('quarantine.inspectTitle', ['quarantine', 'inspect', id])}
+            onClick={() => runTask('quarantine.inspectTitle', ['data', 'quarantine', 'inspect', id])}
           >
             {t('quarantine.inspect')}
           </Button>
@@ -121,7 +121,7 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
             variant="default"
             size="xs"
             onClick={() =>
-              runTask('quarantine.exportTitle', ['quarantine', 'export', id, `${id}.tar.gz`, '--archive'])
+              runTask('quarantine.exportTitle', ['data', 'quarantine', 'export', id, `${id}.tar.gz`, '--archive'])
             }
           >
             {t('quarantine.download')}
@@ -133,7 +133,7 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
             label={t('quarantine.export')}
             title={t('quarantine.exportTitle', { id })}
             node={node}
-            command={['quarantine', 'export', id, path]}
+            command={['data', 'quarantine', 'export', id, path]}
             incomplete={!path.startsWith('/')}
           >
             <p>{t('quarantine.exportDescription', { node, size: bytes(entry.bytes) })}</p>
@@ -150,7 +150,7 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
           label={t('quarantine.delete')}
           title={t('quarantine.deleteTitle', { id })}
           node={node}
-          command={['quarantine', 'delete', id, '--yes']}
+          command={['data', 'quarantine', 'delete', id, '--yes']}
           confirmationText={id}
           onEnded={(task) => task.state === 'Succeeded' && onDeleted()}
           button={{ c: 'var(--bad)' }}

@@ -60,7 +60,7 @@ function RebuildButton({ cluster, view, resource, only }: ResourceProps & { only
       label={t('repair.rebuild')}
       title={t('repair.rebuildTitle', { name: resource.name, node })}
       node={node}
-      command={['replica', 'rebuild', view.name, node, '--resource', resource.name, '--yes']}
+      command={['data', 'rebuild', view.name, node, '--resource', resource.name, '--yes']}
       confirmationText={node}
     >
       <NodeChoice
@@ -87,7 +87,7 @@ function ReconnectButton(props: ResourceProps) {
       label={t('repair.reconnect')}
       title={t('repair.reconnectTitle', { name: props.resource.name })}
       node={chooseCommandNode(props.cluster, props.view.active)}
-      command={['volume', 'connect', ...selectVolume(props)]}
+      command={['data', 'volume', 'connect', ...selectVolume(props)]}
     >
       <p>{t('repair.reconnectDescription')}</p>
     </TaskButton>
@@ -108,10 +108,10 @@ function SplitBrainButton(props: ResourceProps) {
       title={t('repair.splitBrainTitle', { name: resource.name })}
       node={chooseCommandNode(cluster, view.active)}
       command={[
-        ...['volume', 'resolve', ...selectVolume(props)],
+        ...['data', 'volume', 'resolve', ...selectVolume(props)],
         '--victim',
         victim,
-        ...(directory ? ['--aside', directory] : []),
+        ...(directory ? ['--save-to', directory] : []),
       ]}
       incomplete={!victim || isActive || isRelative}
       confirmationText={isActive ? undefined : victim || undefined}
@@ -157,7 +157,7 @@ export function VerifyVolumeButton(props: ResourceProps) {
       label={t('repair.verify')}
       title={t('repair.verifyTitle', { name: resource.name })}
       node={chooseCommandNode(cluster, view.active)}
-      command={['volume', 'verify', ...selectVolume(props), ...(repairs ? ['--repair'] : [])]}
+      command={['data', 'verify', ...selectVolume(props), ...(repairs ? ['--repair'] : [])]}
       confirmationText={repairs ? resource.name : undefined}
     >
       <p>{t('repair.verifyVolume')}</p>
@@ -181,7 +181,7 @@ export function VerifyDirectoryButton({ cluster, view, resource }: ResourceProps
       label={t('repair.verify')}
       title={t('repair.verifyTitle', { name: resource.name })}
       node={chooseCommandNode(cluster, view.active)}
-      command={['directory', 'compare', `${view.name}/${resource.name}`]}
+      command={['data', 'verify', `${view.name}/${resource.name}`]}
     >
       <p>{t('repair.verifyDirectory')}</p>
     </TaskButton>

@@ -114,7 +114,7 @@ function MoveButton({ cluster, site, name }: SiteProps) {
       label={t('sites.move')}
       title={t('sites.moveTitle', { site: name })}
       node={chooseCommandNode(cluster, getRespondingNodes(cluster, site.name)[0])}
-      command={['site', 'move', toArgument(site), '--yes']}
+      command={['cluster', 'site', 'move', toArgument(site), '--yes']}
       confirmationText={cluster.name}
     >
       <p>{t('sites.moveDescription', { site: name })}</p>
@@ -138,7 +138,7 @@ function TakeoverButton({ cluster, site, name }: SiteProps) {
   const nodes = getRespondingNodes(cluster, site.name)
   const [node, setNode] = useNodeChoice(nodes)
   const areOff = needsPowerOffStatement(cluster)
-  const command = ['site', 'recover', ...(areOff ? ['--others-are-off'] : [])]
+  const command = ['cluster', 'site', 'recover', ...(areOff ? ['--others-are-off'] : [])]
   const names = getSites(cluster)
     .filter((other) => other.name !== site.name)
     .flatMap((other) => other.nodes)
@@ -170,7 +170,7 @@ function YieldButton({ cluster, site, name }: SiteProps) {
       label={t('sites.yield')}
       title={t('sites.yieldTitle', { site: name })}
       node={chooseCommandNode(cluster, getRespondingNodes(cluster, site.name)[0])}
-      command={['site', 'yield', toArgument(site), '--yes']}
+      command={['cluster', 'site', 'yield', toArgument(site), '--yes']}
       confirmationText={toArgument(site)}
       button={{ c: 'var(--bad)' }}
     >
@@ -188,7 +188,7 @@ function ConfirmSiteButton({ cluster, names }: { cluster: Cluster; names: string
       label={t('sites.confirm')}
       title={t('sites.confirm')}
       node={chooseCommandNode(cluster)}
-      command={['site', 'confirm', '--yes']}
+      command={['cluster', 'site', 'confirm', '--yes']}
       statements={[t('sites.noTakeover', { names })]}
       confirmationText={cluster.name}
       button={{ c: 'var(--bad)' }}

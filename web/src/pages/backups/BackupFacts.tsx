@@ -22,7 +22,7 @@ export function BackupFacts({ onChange, ...group }: GroupProps & { onChange?: ()
         {...getTaskTarget(group)}
         label={t('data.turnOff')}
         title={t('data.turnOffTitle', { group: name })}
-        command={['data', 'backup', name, '--off', '--yes']}
+        command={['data', 'backup', name, '--disable', '--yes']}
         confirmationText={name}
       >
         <p>{t('data.turnOffDescription', { repository: spec.repository })}</p>

@@ -28,7 +28,7 @@ export function RestoreDialog({ backups, initial, onClose, ...group }: PointDial
   const pointOption = toPointOption(point)
   const buildCommand = (mode: string) => [
     ...['data', 'restore', name, pointOption, mode],
-    ...(scope === 'copy' ? [`--out=${directory}`] : []),
+    ...(scope === 'copy' ? [`--save-to=${directory}`] : []),
     ...(scope !== 'group' ? ['--', ...paths] : isDataOnly ? ['--skip=/'] : []),
   ]
   const isDirectoryValid = directory.startsWith('/')

@@ -97,8 +97,8 @@ function Installation({ cluster, module, upload }: InstallationProps) {
       node: source,
       title: t('new.installTask', { module: module.name, name: names.title }),
       arguments: [
-        'module',
-        'install',
+        'protect',
+        '--module',
         upload.archive ? ARCHIVE_FILE : module.name,
         ...command.slice(command.indexOf('--node')),
         ...options,

@@ -207,7 +207,7 @@ function Obstacles({
         proposal.fixes[node]?.join(' && ') ?? '',
       ]
       const title = t('proposal.prepare', { node })
-      return tasks.run({ node, title, arguments: ['run', '--timeout=30m', node, '--', ...program] })
+      return tasks.run({ node, title, arguments: ['node', 'exec', '--timeout=30m', node, '--', ...program] })
     },
     onSuccess: (task) => task.state === 'Succeeded' && onFixed(),
   })

@@ -39,7 +39,7 @@ function AddNodeForm({ cluster }: { cluster: Cluster }) {
       node: server,
       title: t('servers.addTitle', { node: machine.name }),
       arguments: [
-        ...['member', 'add', machine.name, '--address', formatAddresses(machine), '--role', role],
+        ...['node', 'add', machine.name, '--address', formatAddresses(machine), '--role', role],
         ...(role === 'Observer' && site ? ['--site', site] : []),
         ...included.flatMap((name) => ['--include', name]),
         ...(canPrepare && installs ? ['--yes'] : []),

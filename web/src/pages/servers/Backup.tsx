@@ -41,6 +41,7 @@ function BackupForm({ cluster }: { cluster: Cluster }) {
         node: server,
         title: t('backup.create'),
         arguments: [
+          'cluster',
           'backup',
           `${cluster.name}-${new Date().toLocaleDateString('sv')}.backup`,
           ...PASSPHRASE_OPTION,
@@ -101,7 +102,7 @@ function RestoreForm({ cluster }: { cluster: Cluster }) {
       tasks.run({
         node: server,
         title: t('backup.restoreTitle', { file: upload.name }),
-        arguments: ['restore', 'upload.backup', scope, '--yes', ...(passphrase ? PASSPHRASE_OPTION : [])],
+        arguments: ['cluster', 'restore', 'upload.backup', scope, '--yes', ...(passphrase ? PASSPHRASE_OPTION : [])],
         files: {
           'upload.backup': new Uint8Array(await upload.arrayBuffer()),
           ...(passphrase && { passphrase: encode(passphrase) }),

@@ -55,7 +55,7 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
       await start.mutateAsync({
         node: task?.node ?? server,
         title: spec?.title ?? t('servers.tokenTitle', { node: name }),
-        arguments: spec ? [...spec.arguments, ...options] : ['invite', name],
+        arguments: spec ? [...spec.arguments, ...options] : ['node', 'invite', name],
       })
     },
   })

@@ -31,12 +31,12 @@ export default function NodeAdministration({ cluster, node }: { cluster: Cluster
     onSettled: () => queryClient.invalidateQueries({ queryKey: ['nodeDetails', cluster.id] }),
   })
   const jobs = [
-    { node: server, title: t('servers.log'), arguments: ['logs', name, '--lines', LOG_LINES] },
+    { node: server, title: t('servers.log'), arguments: ['node', 'logs', name, '--lines', LOG_LINES] },
     { node: name, title: t('servers.doctor'), arguments: ['doctor'] },
     {
       node: details?.hasCaKey ? name : server,
       title: t('servers.renew'),
-      arguments: ['cert', 'renew', '--member', name],
+      arguments: ['cluster', 'cert', 'renew', '--member', name],
     },
   ]
   const remove = async () => {
@@ -44,7 +44,7 @@ export default function NodeAdministration({ cluster, node }: { cluster: Cluster
     const result = await tasks.run({
       node: otherServer,
       title,
-      arguments: ['member', 'remove', name, '--update-groups'],
+      arguments: ['node', 'remove', name, '--update-groups'],
     })
     if (result.state === 'Succeeded') navigate(clusterPath(cluster.id))
   }

@@ -60,7 +60,7 @@ function Patching({ cluster }: { cluster: Cluster }) {
   const run = findRun(details)
   const submit = useMutation({
     mutationFn: ({ node, options }: { node: string; options: string[] }) =>
-      submitTask(cluster.id, { node, title: t('patch.title'), arguments: ['rolling', ...options] }),
+      submitTask(cluster.id, { node, title: t('patch.title'), arguments: ['cluster', 'patch', ...options] }),
   })
   const task = useTask(cluster.id, submit.data?.node ?? '', submit.data?.id ?? '') ?? submit.data
   const start: StartRolling = (node, options) => submit.mutate({ node, options })
@@ -252,7 +252,7 @@ function RunPanel({ cluster, run: { server, view }, isResponding, isBusy, start 
                 {t('patch.skip', { node: view.node })}
               </Button>
             )}
-            <Button variant="default" disabled={isBusy} onClick={() => start(server, ['--abort'])}>
+            <Button variant="default" disabled={isBusy} onClick={() => start(server, ['--cancel'])}>
               {t('patch.abort')}
             </Button>
           </div>

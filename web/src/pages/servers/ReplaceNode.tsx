@@ -56,7 +56,7 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
       node: server,
       title: t('servers.replaceTitle', { node: old.name }),
       arguments: [
-        ...['member', 'replace', old.name, machine.name, '--address', formatAddresses(machine)],
+        ...['node', 'replace', old.name, machine.name, '--address', formatAddresses(machine)],
         ...['--role', old.role, '--timeout', '1h'],
         ...(old.site ? ['--site', old.site] : []),
         ...(isPeer || (hasGroups && installs) ? ['--yes'] : []),

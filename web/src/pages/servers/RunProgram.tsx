@@ -14,7 +14,7 @@ export function RunProgram({ cluster, server, node }: { cluster: string; server:
       node={server}
       label={t('servers.run')}
       title={t('servers.runTitle', { node })}
-      command={['run', '--timeout=10m', `--user=${user.trim()}`, node, '--', 'sh', '-c', command]}
+      command={['node', 'exec', '--timeout=10m', `--user=${user.trim()}`, node, '--', 'sh', '-c', command]}
       incomplete={!command.trim() || !user.trim()}
       button={{ size: 'sm' }}
     >

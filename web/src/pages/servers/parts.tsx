@@ -79,7 +79,7 @@ export function Approval({ task }: { task: Task | undefined }) {
   return (
     <Alert color="yellow">
       {t('tasks.approve')}
-      <ShellCommand text={`hasys approve ${task.id}`} />
+      <ShellCommand text={`hasys manager approve ${task.id}`} />
     </Alert>
   )
 }

@@ -35,7 +35,7 @@ export function RemoveGroup({ cluster, draft }: { cluster: Cluster; draft: Draft
   const deleteGroup = async () => {
     // Only the command removes the reservation of a shared disk whose group is stopped.
     if (!edit || original.some(({ kind }) => kind === 'SharedDisk'))
-      return runTask(t('settings.deleteTask', { name }), ['delete', 'group', name])
+      return runTask(t('settings.deleteTask', { name }), ['config', 'delete', 'group', name])
     await rpc(Resources.method.delete, { key: { kind: 'Group', name } }, cluster.id)
     navigate(clusterPath(cluster.id))
   }

@@ -89,7 +89,7 @@ export function useClusterRights(cluster: Cluster, users: readonly Person[]) {
   async function revoke(access: Access, title: string): Promise<boolean> {
     const name = access.metadata?.name ?? ''
     if (!permissions.administer)
-      return runTask({ title, arguments: ['delete', 'access', name] }).finally(refresh)
+      return runTask({ title, arguments: ['config', 'delete', 'access', name] }).finally(refresh)
     return rpc(Resources.method.delete, { key: { kind: 'Access', name } }, cluster.id)
       .then(() => true)
       .finally(refresh)

@@ -15,7 +15,9 @@ from hasys.features.migration.importing.keepalived.parser import ConfigEntry
 PLACEHOLDER_NETWORKS = ipaddress.ip_network("169.254.255.0/24"), ipaddress.ip_network("fe80::6861:7379:0/112")
 """Link-local addresses that hosts never choose by themselves. RFC 3927 reserves the IPv4 block."""
 _OMITTED_PREFIXES = ("notify", "vrrp_notify", "smtp_alert", "virtual_routes", "virtual_rules", "startup_script")
-_HEADER = "# Written by 'hasys adopt keepalived --revert'. You can delete this file after keepalived's next restart.\n"
+_HEADER = (
+    "# Written by 'hasys protect --from keepalived --undo'. You can delete this file after keepalived's next restart.\n"
+)
 
 
 def is_placeholder(address: str) -> bool:

@@ -1,4 +1,4 @@
-"""Tests for how ``hasys import`` reads its input and chooses the importer."""
+"""Tests for how ``hasys config import`` reads its input and chooses the importer."""
 
 import os
 import zipfile
@@ -31,9 +31,9 @@ DIRECTORIES = {
 @proves("K5")
 @pytest.mark.parametrize("product", TEXTS)
 def test_file_is_detected_and_imports_into_a_valid_manifest(hasys: Run, product: str) -> None:
-    detected = hasys("import", *NODES, "-", text=TEXTS[product])
+    detected = hasys("config", "import", *NODES, "-", text=TEXTS[product])
     assert detected.exit_code == 0, detected.output
-    assert detected.stdout == hasys("import", product, "-", *NODES, text=TEXTS[product]).stdout
+    assert detected.stdout == hasys("config", "import", product, "-", *NODES, text=TEXTS[product]).stdout
     assert hasys("apply", "-", "--dry-run", text=detected.stdout).exit_code == 0
 
 
@@ -41,8 +41,8 @@ def test_file_is_detected_and_imports_into_a_valid_manifest(hasys: Run, product:
 @pytest.mark.parametrize("product", DIRECTORIES)
 def test_directory_is_detected_and_imports_into_a_valid_manifest(hasys: Run, tmp_path: Path, product: str) -> None:
     directory = samples.write_files(tmp_path / "shop", DIRECTORIES[product])
-    detected = hasys("import", directory, *NODES)
-    assert detected.stdout == hasys("import", product, directory, *NODES).stdout
+    detected = hasys("config", "import", directory, *NODES)
+    assert detected.stdout == hasys("config", "import", product, directory, *NODES).stdout
     assert detected.stdout.count("kind:") > 1
     assert hasys("apply", "-", "--dry-run", text=detected.stdout).exit_code == 0
 
@@ -55,35 +55,37 @@ def test_pacemaker_is_detected(text: str) -> None:
 @pytest.mark.parametrize("product", TEXTS)
 def test_wrong_command_names_the_right_one(hasys: Run, product: str) -> None:
     for other in TEXTS.keys() - {product}:
-        result = hasys("import", other, "-", *NODES, text=TEXTS[product])
+        result = hasys("config", "import", other, "-", *NODES, text=TEXTS[product])
         assert result.exit_code == exit_codes.REFUSED
         assert has_message(result.stderr, "cli_import.other_product", product=product)
 
 
 def test_unknown_input_lists_the_commands(hasys: Run, tmp_path: Path) -> None:
-    assert has_message(hasys("import", "-", *NODES, text="hello").stderr, "cli_import.undetected")
-    assert has_message(hasys("import", "-", *NODES, text="\n").stderr, "cli_import.empty")
-    assert "No such file" in hasys("import", tmp_path / "missing.conf", *NODES).stderr
-    assert hasys("import", "patrony", "x", *NODES).exit_code == exit_codes.USAGE
+    assert has_message(hasys("config", "import", "-", *NODES, text="hello").stderr, "cli_import.undetected")
+    assert has_message(hasys("config", "import", "-", *NODES, text="\n").stderr, "cli_import.empty")
+    assert "No such file" in hasys("config", "import", tmp_path / "missing.conf", *NODES).stderr
+    assert hasys("config", "import", "patrony", "x", *NODES).exit_code == exit_codes.USAGE
 
 
 def test_archive_and_userconfig_of_a_module_bring_its_scripts(hasys: Run, tmp_path: Path) -> None:
     with zipfile.ZipFile(tmp_path / "shop.safe", "w") as archive:
         for name, text in samples.SAFEKIT_MODULE.items():
             archive.writestr(name, text)
-    assert "/opt/safekit/modules/shop/bin/start_prim" in hasys("import", tmp_path / "shop.safe", *NODES).stdout
+    assert (
+        "/opt/safekit/modules/shop/bin/start_prim" in hasys("config", "import", tmp_path / "shop.safe", *NODES).stdout
+    )
     directory = samples.write_files(tmp_path / "shop", samples.SAFEKIT_MODULE)
-    assert f"{directory}/bin/start_prim" in hasys("import", directory / "conf/userconfig.xml", *NODES).stdout
+    assert f"{directory}/bin/start_prim" in hasys("config", "import", directory / "conf/userconfig.xml", *NODES).stdout
     (tmp_path / "cut.safe").write_bytes((tmp_path / "shop.safe").read_bytes()[:100])
-    assert has_message(hasys("import", tmp_path / "cut.safe", *NODES).stderr, "importer.bad_archive")
+    assert has_message(hasys("config", "import", tmp_path / "cut.safe", *NODES).stderr, "importer.bad_archive")
 
 
 def test_dynamic_configuration_can_come_from_a_pipe(hasys: Run, tmp_path: Path) -> None:
     file = samples.write_files(tmp_path, {"patroni.yml": samples.PATRONI}) / "patroni.yml"
-    result = hasys("import", file, *NODES, "--dynamic", "-", "--leader", "n2", text="ttl: 30\n")
+    result = hasys("config", "import", file, *NODES, "--dynamic", "-", "--leader", "n2", text="ttl: 30\n")
     assert "Asynchronous" in result.stdout
     assert "s3cr3t" not in result.output
-    assert hasys("import", file, *NODES, "--leader", "n3").exit_code == exit_codes.USAGE
+    assert hasys("config", "import", file, *NODES, "--leader", "n3").exit_code == exit_codes.USAGE
 
 
 def test_pipes_binaries_and_links_to_directories_are_listed_without_being_read(tmp_path: Path) -> None:
@@ -96,7 +98,15 @@ def test_pipes_binaries_and_links_to_directories_are_listed_without_being_read(t
 
 
 def test_import_on_a_patroni_member_examines_its_server(hasys: Run, tmp_path: Path) -> None:
-    arguments = ("import", "patroni", "-", *NODES, "--data-dir", samples.write_files(tmp_path, {"PG_VERSION": "10"}))
+    arguments = (
+        "config",
+        "import",
+        "patroni",
+        "-",
+        *NODES,
+        "--data-dir",
+        samples.write_files(tmp_path, {"PG_VERSION": "10"}),
+    )
     assert hasys(*arguments, text=samples.PATRONI).exit_code == 0
     (tmp_path / "patroni.dynamic.json").write_text("{}")
     result = hasys(*arguments, text=samples.PATRONI)

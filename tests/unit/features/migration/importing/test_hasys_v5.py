@@ -1,4 +1,4 @@
-"""Tests for ``hasys import hasys-v5``. Every setting either becomes part of the manifest or is listed as skipped."""
+"""Tests for ``hasys config import hasys-v5``. Every setting becomes part of the manifest or is listed as skipped."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""Tests that ``hasys import`` preserves the meaning of common configuration idioms and refuses other products'
+"""Tests that ``hasys config import`` preserves the meaning of common configuration idioms and refuses other products'
 files.
 """
 
@@ -41,7 +41,7 @@ def preferred_node(result: ImportResult, group: str) -> str:
 
 
 def run_import(product: str, text: str) -> Result:
-    return CliRunner().invoke(app, ["import", product, "-", "--node", "n1", "--node", "n2"], input=text)
+    return CliRunner().invoke(app, ["config", "import", product, "-", "--node", "n1", "--node", "n2"], input=text)
 
 
 @pytest.mark.parametrize("preemption", ["", "nopreempt"])

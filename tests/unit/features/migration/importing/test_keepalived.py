@@ -1,4 +1,4 @@
-"""Tests for ``hasys import keepalived``. Each line is translated as keepalived.conf(5) defines it, or is reported."""
+"""Tests for ``hasys config import keepalived``. Each line is translated as in keepalived.conf(5), or is reported."""
 
 from pathlib import Path
 from typing import Any
@@ -533,7 +533,7 @@ def test_no_line_is_silently_dropped(parts: list[str]) -> None:
 def test_command_prints_manifest_and_reports_skipped_lines_on_stderr(tmp_path: Path) -> None:
     file = tmp_path / "keepalived.conf"
     file.write_text(FULL_CONFIG, "utf-16")
-    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1", "--node", "n2=30"])
+    result = CliRunner().invoke(app, ["config", "import", "keepalived", str(file), "--node", "n1", "--node", "n2=30"])
     assert result.exit_code == 0
     assert has_message(
         result.stderr,
@@ -541,10 +541,10 @@ def test_command_prints_manifest_and_reports_skipped_lines_on_stderr(tmp_path: P
         message="line 3: global_defs: router_id LVS_1: " + english("keepalived.global_settings"),
     )
     assert "kind: VirtualIP" in result.stdout
-    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "N_1"])
+    result = CliRunner().invoke(app, ["config", "import", "keepalived", str(file), "--node", "N_1"])
     assert result.exit_code == 2
     file.write_text("#" * (256 * 1024 + 1))
-    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1"])
+    result = CliRunner().invoke(app, ["config", "import", "keepalived", str(file), "--node", "n1"])
     assert result.exit_code == 1
     assert has_message(result.stderr, "cli_import.invalid_input", limit=256)
 
@@ -602,7 +602,7 @@ def test_interface_that_only_keepalived_tracks_is_noted(settings: str, is_noted:
 )
 def test_file_whose_groups_would_have_no_address_is_refused(address: str, settings: str, status: int) -> None:
     text = instance_with(settings, address=address)
-    result = CliRunner().invoke(app, ["import", "keepalived", "-", "--node", "n1"], input=text)
+    result = CliRunner().invoke(app, ["config", "import", "keepalived", "-", "--node", "n1"], input=text)
     assert result.exit_code == status
     assert has_message(result.stderr, "cli_import.no_keepalived_address") == bool(status)
 
@@ -622,7 +622,7 @@ def test_file_whose_groups_would_have_no_address_is_refused(address: str, settin
     ],
 )
 def test_file_that_would_behave_differently_is_refused(body: str, code: str) -> None:
-    arguments = ["import", "keepalived", "-", "--node", "n1", "--node", "n2"]
+    arguments = ["config", "import", "keepalived", "-", "--node", "n1", "--node", "n2"]
     result = CliRunner().invoke(app, arguments, input=instance_with(body))
     assert (result.exit_code, result.stdout) == (1, "")
     assert has_message(result.stderr, f"keepalived.{code}")

@@ -35,7 +35,9 @@ def test_included_files_are_read_relative_to_the_including_file(tmp_path: Path, 
     result = import_files(tmp_path, files)
     assert list(specs(result)) == ["Group/a", "VirtualIP/ip-192-0-2-1", "Group/b", "VirtualIP/ip-192-0-2-2"]
     assert any(line.startswith(f"line 3 ({tmp_path}/conf.d/b.conf): smtp_alert") for line in result.skipped)
-    assert "192.0.2.2/24" in hasys("import", "keepalived", tmp_path / "keepalived.conf", "--node", "n1").stdout
+    assert (
+        "192.0.2.2/24" in hasys("config", "import", "keepalived", tmp_path / "keepalived.conf", "--node", "n1").stdout
+    )
 
 
 def test_include_for_one_host_sets_only_its_values(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ def log(size: int) -> str:
 
 
 def assert_refused(hasys: Run, code: str, *arguments: str | Path, text: str = "") -> None:
-    result = hasys("import", *arguments, *NODES, text=text)
+    result = hasys("config", "import", *arguments, *NODES, text=text)
     assert (result.exit_code, result.stdout) == (exit_codes.REFUSED, "")
     assert has_message(result.stderr, code)
 
@@ -51,7 +51,7 @@ def test_oversized_file_is_refused_when_another_names_it(hasys: Run, tmp_path: P
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
 def test_cib_may_have_a_large_status(hasys: Run, tmp_path: Path, encoding: str) -> None:
     (tmp_path / "cib.xml").write_text(CIB.format(log(1 << 20)), encoding)
-    assert "kind: SystemdUnit" in hasys("import", "pacemaker", tmp_path, *NODES).stdout
+    assert "kind: SystemdUnit" in hasys("config", "import", "pacemaker", tmp_path, *NODES).stdout
 
 
 def test_number_of_xml_elements_is_limited(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:

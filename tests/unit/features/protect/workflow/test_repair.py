@@ -1,4 +1,4 @@
-"""What ``hasys diff --fix`` takes from the comparison."""
+"""What ``hasys doctor diff --fix`` takes from the comparison."""
 
 from hasys.features.protect.workflow.repair import add_differences
 from hasys.model.preparation import Needs

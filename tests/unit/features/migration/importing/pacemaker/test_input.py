@@ -1,4 +1,4 @@
-"""Tests for the two syntaxes, the status section, the names of nodes, and ``hasys import pacemaker``."""
+"""Tests for the two syntaxes, the status section, the names of nodes, and ``hasys config import pacemaker``."""
 
 from pathlib import Path
 
@@ -134,7 +134,7 @@ def test_current_primary_is_first_because_the_first_start_keeps_its_data() -> No
 @proves("K5")
 @pytest.mark.parametrize("text", [SHOP_CRM, SHOP_XML], ids=["crm", "xml"])
 def test_command_detects_the_format_and_prints_a_manifest_that_applies(hasys: Run, text: str) -> None:
-    result = hasys("import", "-", "--force", text=text)  # The samples do not show which node is promoted.
+    result = hasys("config", "import", "-", "--force", text=text)  # The samples do not show which node is promoted.
     assert result.exit_code == 0, result.output
     assert pacemaker.translate(text).losses == []
     assert SECRET not in result.output
@@ -144,17 +144,19 @@ def test_command_detects_the_format_and_prints_a_manifest_that_applies(hasys: Ru
 
 def test_command_reads_a_cib_that_is_larger_than_any_manifest(hasys: Run, tmp_path: Path) -> None:
     (tmp_path / "cib.xml").write_text(SHOP_XML.replace("<status/>", f"<status><!--{'x' * (5 << 20)}--></status>"))
-    assert "kind: Group" in hasys("import", "pacemaker", tmp_path, "--force").stdout
+    assert "kind: Group" in hasys("config", "import", "pacemaker", tmp_path, "--force").stdout
 
 
 def test_command_reports_an_incomplete_import(hasys: Run) -> None:
     text = SHOP_CRM + "primitive old upstart:x\n"
-    lenient, strict = (hasys("import", "pacemaker", "-", *flags, text=text) for flags in (["--force"], ["--strict"]))
+    lenient, strict = (
+        hasys("config", "import", "pacemaker", "-", *flags, text=text) for flags in (["--force"], ["--strict"])
+    )
     assert (lenient.exit_code, strict.exit_code, strict.stdout) == (0, exit_codes.REFUSED, "")
     assert all(
         "upstart:x" in result.stderr and "not imported completely" in result.stderr for result in (lenient, strict)
     )
-    nothing = hasys("import", "pacemaker", "-", "--node", "n1", text="primitive old upstart:x")
+    nothing = hasys("config", "import", "pacemaker", "-", "--node", "n1", text="primitive old upstart:x")
     assert (nothing.exit_code, nothing.stdout) == (exit_codes.REFUSED, "")
     assert "upstart:x" in nothing.stderr
 
@@ -171,7 +173,9 @@ def test_command_reports_an_incomplete_import(hasys: Run) -> None:
 )
 def test_manifest_that_would_behave_differently_needs_force(hasys: Run, statement: str) -> None:
     text = f"node n1\nnode n2\nprimitive web systemd:nginx\n{statement}\n"
-    plain, strict, forced = (hasys("import", "-", *flags, text=text) for flags in ([], ["--strict"], ["--force"]))
+    plain, strict, forced = (
+        hasys("config", "import", "-", *flags, text=text) for flags in ([], ["--strict"], ["--force"])
+    )
     assert {(result.exit_code, result.stdout) for result in (plain, strict)} == {(exit_codes.REFUSED, "")}
     assert "line 4: old" in plain.stderr
     assert (forced.exit_code, "kind: Group" in forced.stdout) == (0, True)
@@ -180,7 +184,11 @@ def test_manifest_that_would_behave_differently_needs_force(hasys: Run, statemen
 def test_stopped_resource_fails_only_a_strict_import(hasys: Run) -> None:
     text = "node n1\nprimitive web systemd:nginx\nprimitive old systemd:old meta target-role=Stopped\n"
     options = [], ["--strict"], ["--strict", "--force"]
-    assert [hasys("import", "-", *flags, text=text).exit_code for flags in options] == [0, exit_codes.REFUSED, 2]
+    assert [hasys("config", "import", "-", *flags, text=text).exit_code for flags in options] == [
+        0,
+        exit_codes.REFUSED,
+        2,
+    ]
 
 
 @pytest.mark.parametrize(

@@ -87,7 +87,7 @@ def test_erase_after_a_definition_is_not_ignored() -> None:
 @pytest.mark.parametrize("text", [SHOP_XML, SHOP_CRM], ids=["xml", "crm"])
 def test_output_between_prompts_is_imported(hasys: Run, text: str) -> None:
     pasted = f"[root@db ~]# cat saved\n{text}[root@db ~]# \n"
-    found, expected = (hasys("import", "-", "--force", text=each).stdout for each in (pasted, f"\n{text}"))
+    found, expected = (hasys("config", "import", "-", "--force", text=each).stdout for each in (pasted, f"\n{text}"))
     assert found == expected != ""
 
 

@@ -1,10 +1,10 @@
-"""The former names of commands and flags. They keep working without a warning, and only ``help --all`` lists them.
+"""Read the command lines that releases up to 0.6.0 stored in tasks and in the records of unfinished commands.
 
-A command line that is stored, or sent to another node, uses the former names, because an older version may run it.
+They use names that the command line no longer accepts.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 FORMER_COMMANDS = {
     "adopt": "protect --from",
@@ -64,31 +64,27 @@ FORMER_FLAGS = {
     "--revert": "--undo",
     "--rollback": "--undo",
 }
-DUPLICATE_FLAGS = {"-n GROUP": "-g GROUP", "diff --json": "-o json", "events -w, --watch": "-f, --follow"}
-"""The hidden spellings that apply only to some commands."""
+_RUN_PROGRAMS = (["node", "exec"], ["cluster", "patch"])
+"""The commands whose arguments end with another program's, with or without ``--``."""
 
 
-def current_spelling(command: str) -> str:
-    """Return a command such as ``member add n3`` under its current name."""
-    words = command.split(" ")
+def respell_arguments(arguments: Sequence[str]) -> list[str]:
+    """Return the stored words after ``hasys`` in today's spelling. Current ones are returned unchanged."""
+    words = list(arguments)
     for length in (2, 1):
         if current := FORMER_COMMANDS.get(" ".join(words[:length])):
-            return " ".join([current, *words[length:]])
-    return command
-
-
-def with_former_words(arguments: Iterable[str]) -> set[str]:
-    """Return the words of a command line without ``=VALUE``, and every former name that they may stand for."""
-    words = {argument.partition("=")[0] for argument in arguments}
-    names = FORMER_COMMANDS | FORMER_FLAGS
-    return words.union(*(former.split() for former, current in names.items() if words.issuperset(current.split())))
+            words[:length] = current.split()
+            break
+    if words[:2] in _RUN_PROGRAMS:
+        return ["cluster", "patch", "--cancel"] if words == ["cluster", "patch", "--abort"] else words
+    end = words.index("--") if "--" in words else len(words)
+    flags = (word.partition("=") for word in words[:end])
+    return [*(FORMER_FLAGS.get(name, name) + equals + value for name, equals, value in flags), *words[end:]]
 
 
 def respell_command_line(line: str) -> str:
-    """Return a stored command line, which begins with ``hasys``, in the spelling that users know from the help."""
-    program, _, arguments = line.partition(" ")
-    if program != "hasys":
+    """Return a stored command line in today's spelling. It keeps its quotes, and any other text is unchanged."""
+    if not line.startswith("hasys "):
         return line
-    quoted_or_flag = r"""'[^']*'|"[^"]*"| -- .*|(?<= )--[a-z-]+"""
-    arguments = re.sub(quoted_or_flag, lambda match: FORMER_FLAGS.get(match[0], match[0]), arguments)
-    return f"hasys {current_spelling(arguments)}"
+    words = re.findall(r"""(?:'[^']*'|"[^"]*"|\S)+""", line)
+    return " ".join(["hasys", *respell_arguments(words[1:])])
