@@ -3,7 +3,7 @@
 VENV   := .venv
 BIN    := $(VENV)/bin
 # The Debian packages for the Python environment, for the demo, and for most tests. Some suites install more.
-APT_VENV := python3-venv gcc python3-dev ca-certificates
+APT_VENV := python3-venv gcc libc6-dev ca-certificates
 APT_DEMO := mount util-linux nftables libnftables1 iproute2
 APT    := $(APT_DEMO) git netbase curl \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
@@ -41,7 +41,7 @@ suites:  ## list the suites of `make e2e`, and the development tools
 	@echo 'Tools: make NAME'
 	@$(call list,$$2 ~ /^tool: /)
 
-$(INSTALLED): requirements.lock pyproject.toml setup.py $(wildcard hasys/directories/native/*.[ch]) tools/setup.sh $(BIN)/python
+$(INSTALLED): requirements.lock pyproject.toml .python-version setup.py $(wildcard hasys/directories/native/*.[ch]) tools/setup.sh $(BIN)/python
 	@PYTHON="$(PYTHON)" VENV=$(VENV) APT="$(APT_VENV)" sh tools/setup.sh
 	@touch $@
 

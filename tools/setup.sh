@@ -4,7 +4,9 @@
 set -eu
 # shellcheck disable=SC2086
 [ -z "${APT:-}" ] || sh tools/debian.sh --if-root $APT
-if ! "$VENV/bin/python" -c '' 2>/dev/null; then  # It does not exist, or a system upgrade removed its Python.
+read -r version <.python-version
+# The environment may be missing, have another version, or have lost its Python in a system upgrade.
+if [ "$("$VENV/bin/python" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null)" != "$version" ]; then
     python=$(sh tools/python.sh)
     # A version manager's link may be in a home directory, which the other users of the tests cannot enter.
     python=$("$python" -c 'import os, sys; print(os.path.realpath(sys.executable))')
@@ -16,8 +18,6 @@ pip() { "$VENV/bin/python" -m pip install -qq --disable-pip-version-check --no-d
 builder=$(mktemp); trap 'rm -f "$builder"' EXIT
 sed -n '/^setuptools==/,/[^\\]$/p' requirements.lock >"$builder"
 pip --require-hashes -r "$builder"
-# The lock lists every package, so --no-deps is safe. Without it, pip before 23.3 resolves extras again and rejects the
-# requirements that have no hash.
-pip --use-pep517 --require-hashes -r requirements.lock
+pip --require-hashes -r requirements.lock
 pip -e .
 broken=$("$VENV/bin/python" -m pip check --disable-pip-version-check) || { echo "setup: $broken" >&2; exit 1; }

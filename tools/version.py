@@ -14,6 +14,7 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Self
 
 ROOT = Path(__file__).resolve().parents[1]
 VERSION_FILE = "hasys/__init__.py"
@@ -36,7 +37,7 @@ class Version:
     """``dirty`` if files differ from the commit, or ``unknown`` if the commit cannot be determined."""
 
     @classmethod
-    def parse(cls, text: str) -> Version:
+    def parse(cls, text: str) -> Self:
         """Parse the PEP 440 notation."""
         match = _VERSION.fullmatch(text)
         if not match:

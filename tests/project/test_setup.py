@@ -12,13 +12,14 @@ import pytest
 from tests import ROOT
 from tests.support.makefile import dry_run
 
+VERSION = (ROOT / ".python-version").read_text().strip()
 LAUNCHER_ONLY_SCRIPT = "echo 'not installed: this is only its launcher' >&2; exit 127"
 
 
 @pytest.fixture
 def bin_dir(tmp_path: Path) -> Path:
     """Return a directory for ``PATH`` that contains basic shell tools but no Python."""
-    for program in ("sh", "dirname", "sed"):
+    for program in ("sh", "dirname", "sha256sum", "cut", "mkdir", "flock", "rm", "ln", "chmod", "touch"):
         location = shutil.which(program)
         assert location is not None
         (tmp_path / program).symlink_to(location)
@@ -31,49 +32,63 @@ def add_program(directory: Path, name: str, script: str) -> None:
 
 
 def run_script(directory: Path, script: str, *args: str, **settings: str) -> subprocess.CompletedProcess[str]:
-    environment = {"PATH": str(directory), "SYSTEM": str(directory / "system"), **settings}
+    environment = {"PATH": str(directory), **settings}
     return subprocess.run(["sh", script, *args], cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
 def test_launcher_without_interpreter_is_skipped(bin_dir: Path) -> None:
-    add_program(bin_dir, "python3.11", LAUNCHER_ONLY_SCRIPT)
-    add_program(bin_dir, "python3.13", "echo 3.13")
-    assert run_script(bin_dir, "tools/python.sh").stdout == "python3.13\n"
-
-
-def test_system_python_is_preferred_over_others_on_path(bin_dir: Path) -> None:
-    (bin_dir / "system").mkdir()
-    add_program(bin_dir, "python3.11", "echo 3.11")
-    add_program(bin_dir / "system", "python3.12", "echo 3.12")
-    assert run_script(bin_dir, "tools/python.sh").stdout == f"{bin_dir}/system/python3.12\n"
-
-
-def test_version_of_the_project_is_preferred_over_the_systems(bin_dir: Path) -> None:
-    version = (ROOT / ".python-version").read_text().strip()
-    (bin_dir / "system").mkdir()
-    add_program(bin_dir / "system", "python3.11", "echo 3.11")
-    add_program(bin_dir, f"python{version}", f"echo {version}")
-    assert run_script(bin_dir, "tools/python.sh").stdout == f"python{version}\n"
-
-
-def test_each_version_is_listed_once(bin_dir: Path) -> None:
-    for name, version in (("python3.12", "3.12"), ("python3.14", "3.14"), ("python3", "3.14")):
-        add_program(bin_dir, name, f"echo {version}")
-    assert run_script(bin_dir, "tools/python.sh", "--all").stdout.split() == ["python3.12", "python3.14"]
-
-
-def test_missing_python_error_explains_how_to_specify_one(bin_dir: Path) -> None:
-    result = run_script(bin_dir, "tools/python.sh")
-    assert (result.returncode, result.stdout, "make setup PYTHON=" in result.stderr) == (1, "", True)
+    add_program(bin_dir, f"python{VERSION}", LAUNCHER_ONLY_SCRIPT)
+    add_program(bin_dir, "python3", f"echo {VERSION}")
+    assert run_script(bin_dir, "tools/python.sh").stdout == "python3\n"
 
 
 def test_explicit_python_is_used_or_rejected(bin_dir: Path) -> None:
-    add_program(bin_dir, "python3.11", "echo 3.11")
-    add_program(bin_dir, "mine", "echo 3.12")
-    add_program(bin_dir, "old", "exit 1")
+    for name, version in (("python3", VERSION), ("mine", VERSION), ("old", "3.11")):
+        add_program(bin_dir, name, f"echo {version}")
     assert run_script(bin_dir, "tools/python.sh", PYTHON="mine").stdout == "mine\n"
     refused = run_script(bin_dir, "tools/python.sh", PYTHON="old")
     assert (refused.returncode, refused.stdout, refused.stderr.count("\n")) == (1, "", 1)
+
+
+def find_python_on_debian_12(
+    bin_dir: Path, *, user: int = 0, machine: str = "x86_64", download_status: int = 0
+) -> subprocess.CompletedProcess[str]:
+    """Run tools/python.sh. A stand-in for tools/conda.sh logs its lock file, and installs an empty script."""
+    (bin_dir / "sh").unlink()
+    download = f"""[ "$1" = tools/conda.sh ] || exec /bin/sh "$@"
+        echo "$2" >>{bin_dir}/downloads; mkdir -p "$3/bin"
+        echo '#!/bin/sh' >"$3/bin/python{VERSION}"; chmod 700 "$3/bin/python{VERSION}"; exit {download_status}"""
+    programs = {"sh": download, "python3": "echo 3.11", "id": f"echo {user}", "uname": f"echo {machine}"}
+    for name, script in programs.items():
+        add_program(bin_dir, name, script)
+    return run_script(bin_dir, "tools/python.sh", HASYS_PYTHONS=f"{bin_dir}/opt", HOME=f"{bin_dir}/home")
+
+
+@pytest.mark.parametrize(("user", "place"), [(0, "opt"), (1000, "home")])
+def test_python_of_the_packages_is_downloaded_once_and_open_to_other_users(
+    bin_dir: Path, user: int, place: str
+) -> None:
+    first, second = (find_python_on_debian_12(bin_dir, user=user).stdout for _ in range(2))
+    python = Path(first.strip())
+    assert (second, python.is_relative_to(bin_dir / place), python.stat().st_mode & 0o777) == (first, True, 0o755)
+    assert (bin_dir / "downloads").read_text() == "packaging/python/x86_64.lock\n"
+
+
+def test_failed_download_explains_how_to_name_a_python_and_is_repeated(bin_dir: Path) -> None:
+    result = find_python_on_debian_12(bin_dir, download_status=1)
+    assert (result.returncode, result.stdout, "make setup PYTHON=" in result.stderr) == (1, "", True)
+    assert find_python_on_debian_12(bin_dir).returncode == 0
+    assert len((bin_dir / "downloads").read_text().split()) == 2
+
+
+def test_processor_without_a_lock_file_is_refused(bin_dir: Path) -> None:
+    result = find_python_on_debian_12(bin_dir, machine="riscv64")
+    assert (result.returncode, result.stdout, "riscv64" in result.stderr) == (1, "", True)
+
+
+@pytest.mark.parametrize("machine", ["x86_64", "aarch64"])
+def test_packages_carry_the_version_of_the_project(machine: str) -> None:
+    assert f"\npython={VERSION}." in (ROOT / f"packaging/python/{machine}.lock").read_text()
 
 
 @pytest.mark.parametrize(
@@ -147,5 +162,5 @@ def test_demo_and_unit_tests_install_no_server() -> None:
         lists = re.findall(r'(?:APT="|debian\.sh )([^"\n]*)', dry_run(target, "--always-make"))
         return set(" ".join(lists).split())
 
-    assert packages("unit") == {"python3-venv", "python3-dev", "gcc", "ca-certificates"}
+    assert packages("unit") == {"python3-venv", "libc6-dev", "gcc", "ca-certificates"}
     assert packages("demo") - packages("unit") == {"mount", "util-linux", "nftables", "libnftables1", "iproute2"}

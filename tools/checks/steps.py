@@ -15,7 +15,7 @@ CI = {step: step for step in ("web-and-docs", "integration", "lab", "browser", "
 BUILD = "packages"
 """The step that always comes first. It replaces the web manager's page, so it must not run beside a test."""
 RELEASE = {
-    BUILD: "packages ARGS='--check deb rpm python'",
+    BUILD: "packages ARGS='--check deb rpm'",
     "test": "test",
     **CI,
     "planted-bugs": "planted-bugs",
@@ -29,14 +29,13 @@ RELEASE = {
     },
     "postgresql-versions": "postgresql-versions POSTGRESQL_VERSIONS='13 18' "
     "ARGS=\"-m 'not (deep or long)' -k 'test_promotion.py or test_rejoin.py or test_slots.py'\"",
-    "newest-python": "newest-python HASYS_TEST_PATHS=tests/unit",
     "lifecycle": "lifecycle ARGS='--minutes 6 --seed {seed}'",
     "postgresql-faults": "postgresql-faults ARGS='--minutes 0.5 --seed {seed}'",
     "sim": "sim ARGS='--minutes 1 --seed {seed}'",
     "powercuts": "powercuts ARGS='--times 5 --seed {seed}'",
 }  # fmt: skip
 
-RUN_ALONE = frozenset({BUILD, "test", *CI, "deep", "vm-test", "newest-python", "install-test"})
+RUN_ALONE = frozenset({BUILD, "test", *CI, "deep", "vm-test", "install-test"})
 """The steps of the release check that fill two cores or have a time limit. The others have one cluster each."""
 USE_PACKAGES = frozenset({"package-test", "manual", "applications", "wine", "sdk"})
 """The steps that run one after another, because they share the files in dist/."""

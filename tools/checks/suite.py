@@ -32,7 +32,6 @@ def list_commands(suite: Suite, variables: Mapping[str, str]) -> list[str]:
         "BIN": os.path.relpath(Path(sys.prefix, "bin")),
         "GUESTS": GUESTS,
         "MODULE_PACKAGES": " ".join(names for found in module_packages for names in found).replace(",", ""),
-        "NEWEST_PYTHON": re.findall(r'Python :: (3\.\d+)"', Path("pyproject.toml").read_text("utf-8"))[-1],
     }
     commands = ["$MAKE test-setup"] if suite.needs_servers else []
     commands += [f"sh tools/debian.sh {suite.packages}"] if suite.packages else []

@@ -266,14 +266,14 @@ SUITES = {
         packages="mmdebstrap dpkg-dev elfutils",
     ),
     "package-test": Suite(
-        "install, upgrade and remove hasys and hasys-python, and run the acceptance script (root, micromamba, long)",
-        ["$BIN/python -m tools.packages --reuse deb rpm python", "$BIN/pytest -q -s tests/e2e/packages $ARGS"],
+        "install, upgrade and remove the packages, and run the acceptance script (root, long)",
+        ["$BIN/python -m tools.packages --reuse deb rpm", "$BIN/pytest -q -s tests/e2e/packages $ARGS"],
         packages="mmdebstrap dpkg-dev elfutils rpm createrepo-c",
     ),
     "arm64": Suite(
-        "a failover of two emulated nodes that run the ARM64 packages (root, QEMU, micromamba, long)",
+        "a failover of two emulated nodes that run the ARM64 package (root, QEMU, long)",
         [
-            "$BIN/python -m tools.packages --reuse deb python --machine aarch64",
+            "$BIN/python -m tools.packages --reuse deb --machine aarch64",
             "$BIN/pytest -q -s tests/e2e/arm64 $ARGS",
         ],
         packages="mmdebstrap dpkg-dev elfutils qemu-system-arm kmod cpio",
@@ -311,39 +311,22 @@ SUITES = {
     ),
     "vm-test": Suite(
         "real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)",
-        ["$BIN/python -m tools.packages --reuse deb", "$BIN/pytest -q -s tests/e2e/vm $ARGS"],
+        [
+            "sh tools/guest-python.sh",
+            "$BIN/python -m tools.packages --reuse deb",
+            "$BIN/pytest -q -s tests/e2e/vm $ARGS",
+        ],
         packages="$GUESTS mariadb-server dpkg-dev elfutils qemu-utils qemu-block-extra",
     ),
     "oldkernel": Suite(
-        'failover in Debian 11 guests with cgroup v1 and v2 (root, QEMU, micromamba, long); ARGS="-k legacy"',
+        'failover in Debian 11 guests with cgroup v1 and v2 (root, QEMU, long); ARGS="-k legacy"',
         ["sh tools/guest-python.sh", "HASYS_VM_BOOT=${HASYS_VM_BOOT:-900} $BIN/pytest -q -s tests/e2e/oldkernel $ARGS"],
         packages="$GUESTS",
     ),
     "selinux": Suite(
         "failover and 'hasys doctor' under SELinux and AppArmor, in guests (root, long)",
-        ["$BIN/pytest -q -s tests/e2e/vm/test_selinux.py $ARGS"],
+        ["sh tools/guest-python.sh", "$BIN/pytest -q -s tests/e2e/vm/test_selinux.py $ARGS"],
         packages="$GUESTS mariadb-client",
-    ),
-    "pythons": Suite(
-        (
-            'the lock file, fast tests and demo with each Python found (root, long); PYTHON="python3.12 '
-            '/opt/py/bin/python3.14"'
-        ),
-        ["$BIN/python tools/compat_matrix.py pythons"],
-    ),
-    "newest-python": Suite(
-        (
-            "the same with only the newest supported Python, from conda-forge (root, micromamba); "
-            "HASYS_TEST_PATHS=tests/unit"
-        ),
-        [
-            (
-                "[ -x /opt/hasys-tests/python/$NEWEST_PYTHON/bin/python ] || micromamba create -q -y -p "
-                "/opt/hasys-tests/python/$NEWEST_PYTHON -c conda-forge python=$NEWEST_PYTHON"
-            ),
-            "$MAKE pythons PYTHON=/opt/hasys-tests/python/$NEWEST_PYTHON/bin/python",
-        ],
-        needs_servers=False,
     ),
     "lowest": Suite(
         "the fast tests and demo with the lowest dependency versions that pyproject.toml allows (root, long)",
@@ -352,11 +335,6 @@ SUITES = {
     "newest": Suite(
         "the fast tests and demo with the newest dependency versions (root, long)",
         ["$BIN/python tools/compat_matrix.py newest"],
-    ),
-    "pips": Suite(
-        "install the lock file offline with each pip since 22.0 (long)",
-        ["$BIN/python tools/compat_matrix.py pips"],
-        needs_servers=False,
     ),
     "sdk": Suite(
         "build the Python, Node.js and Go clients in dist/, and run their examples on a cluster (root)",

@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from dataclasses import dataclass
+from typing import Self
 
 FIRST_HOST, ADDRESS_COUNT = 100, 24
 """The client addresses are consecutive, and start at 10.77.1.<FIRST_HOST>."""
@@ -33,7 +34,7 @@ class RequestResult:
     node: str
 
     @classmethod
-    def parse(cls, line: str) -> RequestResult:
+    def parse(cls, line: str) -> Self:
         began, ended, kind, node = line.split()
         return cls(float(began), float(ended), kind == "lasting", "" if node == "-" else node)
 
