@@ -1,13 +1,14 @@
 """Fuzz the decoders: ``make fuzz ARGS="--seconds 600 lease manifest"``. Without a target name, all targets run.
 
-Fuzzing is coverage-guided by default. With ``--hypothesis``, Hypothesis generates mutations of valid inputs and random
-bytes instead, and shrinks a failing input automatically.
+Fuzzing is coverage-guided if Atheris is installed. Otherwise, or with ``--hypothesis``, Hypothesis generates mutations
+of valid inputs and random bytes, and shrinks a failing input automatically.
 
 Inputs that reach new code are stored in out/fuzz/TARGET and reused by the next run. A failing input is written to
 out/fuzz/TARGET-crash-... Minimize it and add it to tests/fuzz/regressions/TARGET together with the fix.
 """
 
 import argparse
+import importlib.util
 import resource
 import secrets
 import signal
@@ -98,6 +99,9 @@ def main() -> None:
     unknown = set(options.targets) - set(TARGETS)
     if unknown:
         parser.error(f"no target {', '.join(sorted(unknown))}; there are {', '.join(TARGETS)}")
+    if not options.hypothesis and importlib.util.find_spec("atheris") is None:
+        print("fuzz: Atheris is not installed, so the inputs come from Hypothesis, without guidance by coverage")
+        options.hypothesis = True
     fuzzer = fuzz_with_hypothesis if options.hypothesis else fuzz_with_atheris
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # Clean up after SIGTERM too.
     with scratch.directory():

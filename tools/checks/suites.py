@@ -53,7 +53,7 @@ SUITES = {
         ["$BIN/python -m tests.planted_bugs $ARGS"],
     ),
     "fuzz": Suite(
-        'coverage-guided fuzzing of every decoder (long); ARGS="--seconds 600 manifest lease"',
+        'fuzzing of every decoder (long); ARGS="--seconds 600 manifest lease"',
         [
             (
                 "$BIN/pip install -qq --disable-pip-version-check --no-deps --require-hashes -r "
