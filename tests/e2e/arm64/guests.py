@@ -46,7 +46,7 @@ def ensure_image(packages: Sequence[Path]) -> Path:
     (root / "vml").mkdir()
     for name in ("guest-init", "guest-agent.py"):
         _copy_program(image.GUEST_FILES / name, root / "vml" / name)
-    _compile(root / "usr/lib/hasys/lib/all", root / "usr/lib/hasys/lib/python3.11", root / "usr/lib/hasys-python/lib")
+    _compile(sys.executable, root / "usr/lib/hasys/runtime/lib")
     _write_initramfs(directory)
     return directory
 
@@ -74,13 +74,12 @@ def _configure(root: Path) -> None:
         if f"drivers/{drivers.name}" not in image.MODULES:
             shutil.rmtree(drivers)
     run("depmod", "--basedir", str(root), modules.name, timeout=_TIMEOUT_SECONDS)
-    _compile(root / "usr/lib/python3.11")
+    _compile("/usr/bin/python3", root / "usr/lib/python3.11")  # Debian 12's, which runs the guest agent.
 
 
-def _compile(*directories: Path) -> None:
+def _compile(python: str, directory: Path) -> None:
     """Write the bytecode on the host. It is the same on all architectures, and a guest would take an hour."""
-    assert sys.version_info[:2] == (3, 11), "the guests run Python 3.11, so the host must compile for that version"
-    subprocess.run([sys.executable, "-m", "compileall", "-qq", *directories], check=False)
+    subprocess.run([python, "-m", "compileall", "-qq", directory], check=False)
 
 
 def _write_initramfs(directory: Path) -> None:

@@ -1,7 +1,7 @@
 """Test that two ARM64 nodes fail over with a virtual IP and a replicated directory.
 
-The nodes run the files of the packages under emulation: n1 with Debian's Python, and n2 with hasys-python. The witness
-and the client run on the host. Emulation is so slow that the test uses a long lease and asserts no timing.
+The nodes run the files of the package under emulation. The witness and the client run on the host.
+Emulation is so slow that the test uses a long lease and asserts no timing.
 """
 
 import ctypes
@@ -40,6 +40,7 @@ TIMING = {
 }  # fmt: skip
 """With the heartbeats and election timeouts of the ``wan`` profile, guests on a busy host cannot keep a leader."""
 PATIENT_HASYS = (sys.executable, "-m", "tests.e2e.vm.patient")
+PYTHON = "/usr/lib/hasys/runtime/bin/python"
 MANIFEST = f"""apiVersion: hasys/v1
 kind: Group
 metadata: {{name: journal}}
@@ -56,7 +57,7 @@ metadata: {{name: server, group: journal}}
 spec:
   after: [data]
   run:
-    command: [/usr/lib/hasys-python/bin/python3.11, -IS, journal_server.py, /state/shared/journal, "{PORT}"]
+    command: [{PYTHON}, -IS, journal_server.py, /state/shared/journal, "{PORT}"]
     workingDirectory: /harness/tests/e2e/arm64
 ---
 apiVersion: hasys/v1
@@ -82,9 +83,9 @@ def _detach() -> None:
 @pytest.fixture
 def image() -> Path:
     directory = Path(os.environ.get("HASYS_PACKAGES", ROOT / "dist"))
-    packages = sorted(directory.glob("hasys*_arm64.deb"))
-    if len(packages) != 2:
-        pytest.skip(f"{directory} lacks the ARM64 packages: make arm64")
+    packages = sorted(directory.glob("hasys_*_arm64.deb"))
+    if len(packages) != 1:
+        pytest.skip(f"{directory} lacks the ARM64 package: make arm64")
     return guests.ensure_image(packages)
 
 
@@ -144,17 +145,14 @@ def _start_node(guest: Guest) -> None:
     guest.wait_boot(1, TIMEOUT_SECONDS)
     name = guest.name
     script = f"""set -e
-        [ {name} = n1 ] || rm /usr/bin/python3.11
-        /usr/lib/hasys/choose-python
         mkdir /state/shared; cp -r /cluster/{name} /state; chmod 600 /state/{name}/*
         modprobe fuse
         cd /harness
-        setsid /usr/lib/hasys/bin/python -m tests.e2e.vm.node /state/{name}/node.yaml '{" " * 200}' patient \
+        setsid {PYTHON} -m tests.e2e.vm.node /state/{name}/node.yaml '{" " * 200}' patient \
             >/dev/console 2>&1 </dev/null &
-        echo $(uname -m) $(readlink /usr/lib/hasys/bin/python)
+        uname -m
     """
-    python = "/usr/bin/python3.11" if name == "n1" else "/usr/lib/hasys-python/bin/python3.11"
-    assert guest.sh(script, TIMEOUT_SECONDS).split() == ["aarch64", python]
+    assert guest.sh(script, TIMEOUT_SECONDS).split() == ["aarch64"]
     _log(f"{name} has booted")
 
 

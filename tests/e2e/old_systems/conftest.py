@@ -3,7 +3,6 @@
 import compileall
 import shutil
 import subprocess
-import sys
 import sysconfig
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
-from tests.e2e.vm.vmlab.bullseye import PYTHON_PREFIX
+from tests.e2e.vm.vmlab.bullseye import PYTHON, PYTHON_PREFIX
 
 SYSROOT = Path("/opt/hasys-tests/glibc/2.28/x86_64-conda-linux-gnu/sysroot")
 """tools/glibc.sh installs it."""
@@ -31,8 +30,8 @@ class PortableSource:
 
 @pytest.fixture(scope="session")
 def source(tmp_path_factory: pytest.TempPathFactory) -> PortableSource:
-    if not SYSROOT.is_dir() or not PYTHON_PREFIX.is_dir() or sys.version_info[:2] != (3, 11):
-        pytest.skip("needs an environment of Python 3.11, and what 'make old-systems' installs")
+    if not SYSROOT.is_dir() or not PYTHON_PREFIX.is_dir():
+        pytest.skip("needs what 'make old-systems' installs")
     directory = tmp_path_factory.mktemp("source")
     for name in ("hasys", "witness", "tests"):
         shutil.copytree(ROOT / name, directory / name, ignore=shutil.ignore_patterns("*.so", "__pycache__", "e2e"))
@@ -41,6 +40,6 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> PortableSource:
         compileall.compile_dir(directory / name, quiet=2)
     native = directory / "hasys/directories/native"
     compiler = ["cc", f"--sysroot={SYSROOT}", f"-B{SYSROOT}/usr/lib64", f"-L{SYSROOT}/lib64", f"-L{SYSROOT}/usr/lib64"]
-    options = ["-shared", "-fPIC", "-O1", "-pthread", "-Wall", "-Werror", f"-I{PYTHON_PREFIX}/include/python3.11"]
+    options = ["-shared", "-fPIC", "-O1", "-pthread", "-Wall", "-Werror", f"-I{PYTHON_PREFIX}/include/{PYTHON.name}"]
     subprocess.run([*compiler, *options, *native.glob("*.c"), "-o", native / "_native.abi3.so"], check=True)
     return PortableSource(directory)

@@ -8,7 +8,7 @@ import pytest
 
 from tests import ROOT
 from tests.e2e.old_systems.conftest import SYSROOT, PortableSource
-from tests.e2e.vm.vmlab.bullseye import PYTHON_PREFIX
+from tests.e2e.vm.vmlab.bullseye import PYTHON, PYTHON_PREFIX
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -33,7 +33,7 @@ def python(source: PortableSource) -> Path:
         f"#!/bin/sh\nexport PYTHONEXECUTABLE={program} PYTHONHOME={PYTHON_PREFIX} PYTHONPATH={source.python_path}\n"
         f"exec {SYSROOT}/lib64/ld-linux-x86-64.so.2 --inhibit-cache"
         f" --library-path {SYSROOT}/lib64:{PYTHON_PREFIX}/lib:{SYSROOT.parents[1]}/lib"
-        f' {PYTHON_PREFIX}/bin/python3.11 "$@"\n'
+        f' {PYTHON} "$@"\n'
     )
     program.chmod(0o755)
     return program
@@ -48,7 +48,7 @@ def test_code_that_uses_ctypes_names_no_newer_symbol(python: Path) -> None:
     names = {name for file in (ROOT / "hasys").rglob("*.py") for name in _SYMBOL.findall(file.read_text())}
     new, old = (
         set(subprocess.check_output([program, "-c", _PRINT_SYMBOLS, *names], text=True).split())
-        for program in (PYTHON_PREFIX / "bin/python3.11", python)
+        for program in (PYTHON, python)
     )
     assert {"statx", "renameat2", "memfd_create"} <= old
     assert new - old <= {"getdents64"}  # hasys/directories/fs/syscalls.py probes for it.

@@ -48,7 +48,7 @@ def test_kernel_tests_pass(guest: qemu.Guest, part: str) -> None:
     status, _ = guest.sh(
         f"cd /source/tests/integration/directories/kernel && PYTHONSAFEPATH=1 TMPDIR=/state HASYS_DIRECTORY_TIMEOUT=300"
         f" PYTHONPATH=/source:{bullseye.PYTHON_PREFIX}/portable:{LIBRARIES} PYTEST_DISABLE_PLUGIN_AUTOLOAD=1"
-        f" {bullseye.PYTHON_PREFIX}/bin/python3.11 -u -m pytest -v --tb=short --assert=plain -p pytest_timeout"
+        f" {bullseye.PYTHON} -u -m pytest -v --tb=short --assert=plain -p pytest_timeout"
         f" -p no:cacheprovider --timeout=900 -m 'not deep' -k '{selection}' {files} >/dev/ttyS0 2>&1",
         timeout=_TIMEOUT_SECONDS,
         check=False,

@@ -5,6 +5,7 @@ file system that other guests share with the host has no labels, so each of thes
 """
 
 import ctypes
+import shutil
 import signal
 import sys
 import tomllib
@@ -22,12 +23,11 @@ from tests.e2e.vm import uml
 from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, accelerator, build_image
 from tests.e2e.vm.servers import GuestMachine, in_switch_netns
 from tests.e2e.vm.vmlab import image, qemu
+from tests.e2e.vm.vmlab.bullseye import PYTHON, PYTHON_PREFIX
 
 DIRECTORY = Path(f"{IMAGE_DIR}-confined")
 DISK = DIRECTORY / "disk.img"
 MODULE = ROOT / "packaging/selinux/hasys.cil"
-PYTHON = Path("/usr/bin/python3.11")
-"""The host's interpreter of the guests' version, for which pip chooses the libraries."""
 RECIPE = image.Recipe(
     packages=(
         "systemd", "systemd-sysv", "udev", "dbus", "kmod", "python3", "iproute2", "nftables", "procps", "e2fsprogs",
@@ -102,14 +102,15 @@ def build_disk() -> None:
 def _install_hasys(root: Path) -> None:
     """Create the virtual environment /opt/hasys as pip would, and add the policy module to the policy store."""
     home = root / "opt/hasys"
-    site = home / "lib/python3.11/site-packages"
-    if not (home / "pyvenv.cfg").exists():
+    site = home / "lib" / PYTHON.name / "site-packages"
+    if not (root / PYTHON.relative_to("/")).exists():
+        shutil.rmtree(home, ignore_errors=True)
         dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-        pip = sys.executable, "-m", "pip", "--python", str(PYTHON)
-        run(*pip, "install", "-q", f"--target={site}", *dependencies, timeout=_BUILD_TIMEOUT)
-        run("chroot", str(root), "python3", "-m", "venv", "--without-pip", "/opt/hasys")
+        run(sys.executable, "-m", "pip", "install", "-q", f"--target={site}", *dependencies, timeout=_BUILD_TIMEOUT)
+        run("cp", "-a", "--parents", str(PYTHON_PREFIX), str(root), timeout=_BUILD_TIMEOUT)
+        run("chroot", str(root), str(PYTHON), "-m", "venv", "--without-pip", "/opt/hasys")
     run("cp", "-au", str(ROOT / "hasys"), str(site), timeout=_BUILD_TIMEOUT)
-    run("chroot", str(root), "python3", "-m", "compileall", "-q", "/opt/hasys/lib", timeout=_BUILD_TIMEOUT)
+    run("chroot", str(root), str(PYTHON), "-m", "compileall", "-q", "/opt/hasys/lib", timeout=_BUILD_TIMEOUT)
     launcher = root / "usr/local/bin/hasys"
     launcher.write_text('#!/bin/sh\nexec /opt/hasys/bin/python -P -m hasys "$@"\n')
     launcher.chmod(0o755)

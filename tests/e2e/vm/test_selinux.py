@@ -114,7 +114,7 @@ def disk() -> None:
     if unmet := missing_prerequisite(shares_checkout=False):
         pytest.skip(unmet)
     if not PYTHON.exists():
-        pytest.skip(f"{PYTHON} is missing; pip needs it to choose the guests' libraries")
+        pytest.skip(f"{PYTHON} is missing: sh tools/guest-python.sh")
     build_disk()
 
 

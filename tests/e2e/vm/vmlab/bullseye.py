@@ -13,7 +13,8 @@ from tests import ROOT
 from tests.e2e.vm.vmlab import image
 
 DIRECTORY = Path(os.environ.get("HASYS_VM_DIR", "/var/tmp/hasys-vm") + "-bullseye")
-PYTHON_PREFIX = Path("/opt/hasys-tests/python/3.11")
+PYTHON_PREFIX = Path("/opt/hasys-tests/python/guest").resolve()
+PYTHON = PYTHON_PREFIX / "bin" / f"python{sysconfig.get_python_version()}"
 RECIPE = image.Recipe(
     suite="bullseye",
     packages=(
@@ -34,9 +35,9 @@ def create_python(directory: Path) -> list[tuple[str, str]]:
 
     A guest that mounts ``directory`` anywhere can run ``bin/python`` in it.
     """
-    run(str(PYTHON_PREFIX / "bin/python3.11"), "-m", "venv", "--without-pip", str(directory), timeout=120)
+    run(str(PYTHON), "-m", "venv", "--without-pip", str(directory), timeout=120)
     libraries = sysconfig.get_path("purelib")
-    (directory / "lib/python3.11/site-packages/checkout.pth").write_text(
+    (directory / f"lib/{PYTHON.name}/site-packages/checkout.pth").write_text(
         f"{ROOT}\n{PYTHON_PREFIX}/portable\n{libraries}\n"
     )
     compile_dir(ROOT / "hasys", quiet=2)  # The shares are read-only, so a guest would compile at every start.
