@@ -6,10 +6,11 @@ set -eu
 cd "$(dirname "$0")/.."
 root=/opt/hasys-tests/windows
 python=${VENV:-.venv}/bin/python
-version=3.12  # The last version in which time.monotonic() has a resolution of 15.6 ms on Windows.
+version=3.14  # conda-forge has no 3.15 for Windows. tests/project/test_windows_imports.py keeps the code valid on it.
 umask 022
 sh tools/debian.sh wine wine64 binutils
-if [ ! -f $root/python/python.exe ]; then
+if [ ! -f "$root/python/python$(echo $version | tr -d .).dll" ]; then
+    rm -rf $root
     echo "setup: installing Python $version for Windows in $root/python"
     CONDA_OVERRIDE_WIN=10 micromamba create -q -y --platform win-64 -p $root/python -c conda-forge "python=$version" pip >/dev/null
 fi
@@ -57,5 +58,5 @@ fi
 cp $root/bcryptprimitives.dll $WINEPREFIX/drive_c/windows/system32/
 echo "setup: installing $1 under Wine"
 windows "$venv\Scripts\python.exe" -m pip uninstall -y hasys
-windows "$venv\Scripts\python.exe" -m pip install --no-index --no-compile --find-links "Z:$root/wheels" "${1}[manager,top]"
+windows "$venv\Scripts\python.exe" -m pip install --ignore-requires-python --no-index --no-compile --find-links "Z:$root/wheels" "${1}[manager,top]"
 wineserver -w

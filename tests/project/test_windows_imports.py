@@ -2,7 +2,7 @@
 
 If one of these tests fails, use :mod:`hasys.portable`, or move the code into a module that only nodes import. A new
 command that acts on the local node belongs in ``LINUX_COMMANDS``. ``make wine`` runs the same code with a real Windows
-build of Python.
+build of Python. That is 3.14, so this code must not use what 3.15 has added.
 """
 
 import ast
@@ -137,9 +137,42 @@ def _command_modules() -> Iterator[str]:
                 yield from (each.module for sub, each in group.table.items() if f"{name} {sub}" not in LINUX_COMMANDS)
 
 
+def _loaded_on_windows() -> Iterator[tuple[str, str]]:
+    own = (f"hasys.portable.windows.{path.stem}" for path in sorted(ROOT.glob("hasys/portable/windows/[!_]*.py")))
+    return _import_chains((*PROGRAMS, *IMPORTED_LATER, *_command_modules(), *own))
+
+
+def _additions_of_python_3_15(source: str) -> list[str]:
+    found = []
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Import(is_lazy=1) | ast.ImportFrom(is_lazy=1):
+                found.append("lazy import")
+            case ast.Name(id="frozendict" | "sentinel"):
+                found.append(node.id)
+            case ast.ListComp(elt=ast.Starred()) | ast.SetComp(elt=ast.Starred()) | ast.GeneratorExp(elt=ast.Starred()):
+                found.append("unpacking in a comprehension")
+            case ast.DictComp(value=None):
+                found.append("unpacking in a comprehension")
+    return found
+
+
 def test_everything_that_runs_on_windows_can_be_imported_there() -> None:
-    modules = _import_chains((*PROGRAMS, *IMPORTED_LATER, *_command_modules()))
-    assert not {chain: names for module, chain in modules if (names := _uses_of(module).on_import)}
+    assert not {chain: names for module, chain in _loaded_on_windows() if (names := _uses_of(module).on_import)}
+
+
+def test_everything_that_runs_on_windows_is_valid_on_python_3_14() -> None:
+    sources = {chain: _source_of(module).read_text("utf-8") for module, chain in _loaded_on_windows()}
+    assert not {chain: names for chain, source in sources.items() if (names := _additions_of_python_3_15(source))}
+
+
+@pytest.mark.parametrize(
+    "source",
+    ["lazy import os", "lazy from os import path", "A = frozendict()", "A = sentinel('A')", "[*a for a in b]",
+     "{*a for a in b}", "f(*a for a in b)", "{**a for a in b}"],
+)  # fmt: skip
+def test_scanner_finds_additions_of_python_3_15(source: str) -> None:
+    assert len(_additions_of_python_3_15(source)) == 1
 
 
 @proves("K7")
