@@ -887,6 +887,11 @@ _REASONS = (
         advice="Specify its cgroup in `runsIn`, or start it without a login session.",
     ),
     EventReason(
+        "SharedMemoryKept", N, "{node} now keeps shared memory after a logout, to protect {resource}: {cause}",
+        meaning="By default, systemd deletes the shared memory and semaphores of an ordinary user at logout, which "
+        "crashes a database of that user. hasys has set `RemoveIPC=no` until the next boot.",
+    ),
+    EventReason(
         "OthersMayMount", W, "{resource} may be mounted on {node} outside hasys: {cause}",
         meaning="Something else on this machine also mounts the disk, whether or not the node holds the group.",
         advice="Remove that mount configuration. A file system is corrupted if two nodes write to it.",

@@ -3,6 +3,7 @@
 The names and contents of drop-ins are stored formats, because later versions must recognize and remove them.
 """
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +22,18 @@ UNIT_DIR = Path("/etc/systemd/system")
 TIMEOUT_SECONDS = 90.0
 """The default time limit for a ``systemctl`` call, within which a started node must be serving."""
 
+NO_SESSION_VARIABLE, NO_SESSION_VALUE = "XDG_SESSION_CLASS", "none"
+"""Keeps ``su`` from moving a program into the cgroup of a login session, where no fence would kill it.
+
+Recent versions of pam_systemd skip this class. With earlier ones, logind rejects it, and ``su`` continues.
+"""
+LOGIND_SEATS = Path("/run/systemd/seats")
+"""This directory exists on a machine that runs logind."""
+LOGIND_CONFIG_DIRS = (Path("/run/systemd"), Path("/etc/systemd"), Path("/usr/lib/systemd"))
+MAX_SYSTEM_UID = 999
+"""logind never removes the shared memory of the users up to this one."""
+_REMOVE_IPC_SETTLED = re.compile(rb"(?m)^(?:[ \t]*RemoveIPC[ \t]*=|#RemoveIPC=no)")
+"""A setting, or the comment that shows a harmless default of the distribution."""
 
 SHUTDOWN_TARGETS = ("reboot", "poweroff", "halt", "kexec")
 """The targets that a shutdown starts. Each forces the shutdown after ``JobTimeoutSec=``, 30 minutes by default."""
@@ -92,6 +105,20 @@ def remove_drop_in(path: Path) -> None:
     path.unlink(missing_ok=True)
     with suppress(OSError):
         path.parent.rmdir()
+
+
+def keep_ipc_after_logout() -> Path | None:
+    """Turn off logind's ``RemoveIPC`` until the next boot, unless someone has set it. Return the new drop-in, if any."""
+    patterns = ("logind.conf", "logind.conf.d/*.conf")
+    files = (file for directory in LOGIND_CONFIG_DIRS for pattern in patterns for file in directory.glob(pattern))
+    if any(_REMOVE_IPC_SETTLED.search(read_or_empty(file)) for file in files):
+        return None
+    path = LOGIND_CONFIG_DIRS[0] / "logind.conf.d/hasys.conf"
+    write_drop_in(path, "# Made by hasys: a logout would crash a service of the same user.\n[Login]\nRemoveIPC=no\n")
+    control(
+        "kill", "--signal=HUP", "systemd-logind.service", check=False
+    )  # If it is stopped, its start reads the file.
+    return path
 
 
 def block_start(path: Path, comment: str, *, description: str = "", settings: str = "", marker: str = "") -> bool:

@@ -1,16 +1,22 @@
 """Detect processes of a resource that run outside its cgroup, where a fence would not kill them."""
 
 import os
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+import anyio
+
 from hasys.linux.cgroup import mount_point, parse_membership
+from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import join_texts, msg
 from hasys.resources.application.cgroup import Cgroup, find_mount
-from hasys.resources.application.process import is_launching
-from hasys.resources.driver import ResourceInstance
+from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS, is_launching
+from hasys.resources.driver import DriverContext, ResourceInstance
+from hasys.util import systemd
+from hasys.util.async_commands import run_abandonable
 
 PROC = Path("/proc")
 MAX_LISTED = 3
@@ -48,6 +54,25 @@ def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> 
             "application.cgroup_empty",
             "its cgroup has no processes; if another service runs it (Docker, libvirt), add that cgroup to runsIn",
         )
+    return ""
+
+
+async def protect_from_logouts(context: DriverContext, cgroup: Cgroup) -> None:
+    """Keep logind from deleting the shared memory of the processes.
+
+    It does so when the last session of their user ends, and the processes themselves are in none.
+    """
+    with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS):
+        if file := await run_abandonable(_keep_ipc, cgroup):
+            context.record_event("SharedMemoryKept", file)
+
+
+def _keep_ipc(cgroup: Cgroup) -> str:
+    with suppress(OSError):
+        if systemd.LOGIND_SEATS.is_dir():
+            uids = (re.search(r"(?m)^Uid:\s+(\d+)", read_value(PROC / str(pid) / "status")) for pid in cgroup.pids())
+            if any(uid and int(uid[1]) > systemd.MAX_SYSTEM_UID for uid in uids):
+                return str(systemd.keep_ipc_after_logout() or "")
     return ""
 
 

@@ -28,6 +28,7 @@ from hasys.resources.application.os_user_lookup import Account, AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.util.async_commands import run_abandonable
 from hasys.util.files import open_without_blocking
+from hasys.util.systemd import NO_SESSION_VALUE, NO_SESSION_VARIABLE
 from hasys.util.waiting import Attempts
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -300,6 +301,7 @@ def parse_signal(text: str) -> int:
 
 def _build_environment(command: CommandSpec, account: Account) -> dict[str, str]:
     base = {"PATH": DEFAULT_PATH, "HOME": account.home, "USER": account.name, "LOGNAME": account.name}
+    base[NO_SESSION_VARIABLE] = NO_SESSION_VALUE
     # Pass on only the machine's encoding, for file names. Its language would change the output by which status commands
     # are recognized.
     locale = os.environ.get("LC_ALL") or os.environ.get("LANG")

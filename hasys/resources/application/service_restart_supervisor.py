@@ -14,7 +14,7 @@ from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
-from hasys.resources.application.escaped_processes import describe_escaped
+from hasys.resources.application.escaped_processes import describe_escaped, protect_from_logouts
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS
 from hasys.resources.application.service_interface import Service, ServiceExit, StartFailed
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
@@ -322,6 +322,8 @@ class SupervisedDriver(Driver):
                 return result
         self._start_time_passed = True
         await self._report_escaped_processes()
+        if not self._service.paths.in_drill:
+            await protect_from_logouts(self.context, self._service.paths.cgroup)
         self._update_condition_from_status()
         with self._quiescer.offer() if self._quiescer else nullcontext():
             return await self._service.wait_for_exit()

@@ -18,6 +18,7 @@ from hasys.model.promotion_record import explain_wait_for_nodes, identify_move
 from hasys.ocf.exit_codes import ExitCode
 from hasys.resources import spec_defaults
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
+from hasys.resources.application.escaped_processes import protect_from_logouts
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.application.service_restart_supervisor import RestartPolicy
 from hasys.resources.driver import (
@@ -206,6 +207,7 @@ class PromotableDriver(Driver):
         if result.code != ExitCode.SUCCESS or (result := await service.monitor()).code not in PROMOTED_CODES:
             raise TemporaryError(result.cause)
         await service.collect_processes()
+        await protect_from_logouts(self.context, service.cgroup)
         if not service.local.has_processes:
             cause = msg("promotable.no_processes", "it has no processes, so only its node can demote it")
             self.context.record_event("NotFenceable", cause)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.model.unit_status import UnitStatus
+from hasys.util.systemd import NO_SESSION_VALUE, NO_SESSION_VARIABLE
 
 DROP_IN_NAME = "zzz-hasys.conf"
 """Drop-ins apply in the order of their names, regardless of directory (systemd.unit(5)).
@@ -135,4 +136,5 @@ def render_drop_in(group: str, start_link: str, before: str, timeouts: Sequence[
 {before_line}AssertPathExists=%t/systemd/system/{start_link}
 [Service]
 Restart=no
+Environment={NO_SESSION_VARIABLE}={NO_SESSION_VALUE}
 {timeout_lines}"""

@@ -147,6 +147,6 @@ def test_drop_in_sorts_after_override_conf_and_reflects_manifest() -> None:
     text = render_drop_in("web", "web.service.d/x", "hasys-shop-n1.service", [("TimeoutStopSec", 605.0)])
     assert text.splitlines()[1:] == [
         "[Unit]", "Before=hasys-shop-n1.service", "AssertPathExists=%t/systemd/system/web.service.d/x",
-        "[Service]", "Restart=no", "TimeoutStopSec=605s",
+        "[Service]", "Restart=no", "Environment=XDG_SESSION_CLASS=none", "TimeoutStopSec=605s",
     ]  # fmt: skip
     assert "Before=" not in render_drop_in("web", "x", "", [])

@@ -48,7 +48,7 @@ def add_application(
             timeout=spec["start"]["timeout"],
         )
     )
-    if any(command.program in ("su", "runuser", "docker", "podman", "systemctl") for command in start_commands):
+    if any(command.program in ("docker", "podman", "systemctl") for command in start_commands):
         result.record_behavior_difference(
             msg(
                 "importer.script_escapes",
