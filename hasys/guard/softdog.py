@@ -8,6 +8,7 @@ from pathlib import Path
 
 from hasys.linux.procfs import read_value
 from hasys.util.files import path_exists
+from hasys.util.installation import is_rolled_back
 
 INTEL_TCO = "iTCO_wdt"
 """The identity of a watchdog that resets only at its second expiry. A hypervisor can disable that reset invisibly."""
@@ -28,4 +29,4 @@ def find_device() -> Path | None:
 
 def is_known_to_next_guard() -> bool:
     """Return whether this module is still installed. An older guard would inherit softdog and never pet it."""
-    return path_exists(Path(__file__))
+    return path_exists(Path(__file__)) and not is_rolled_back()

@@ -28,3 +28,11 @@ def is_rolled_back() -> bool:
     """Return whether 0.6.0 was installed over this version. Its package puts a link in the place of the launcher."""
     home = find_home()
     return home is not None and (home / LAUNCHER).is_symlink()
+
+
+def is_own_python(path: str) -> bool:
+    """Return whether a command that starts with ``path`` runs this installation, in whatever version."""
+    home = find_home()
+    return (
+        any(Path(path).is_relative_to(home / part) for part in ("bin", "versions")) if home else path == sys.executable
+    )

@@ -12,18 +12,15 @@ Release: 1
 Summary: Keeps a service running when its server dies
 License: Apache-2.0
 AutoReqProv: no
-Requires: (python(abi) = 3.11 or python(abi) = 3.12 or python(abi) = 3.13 or python(abi) = 3.14 or python(abi) = 3.15 or hasys-python)
 Requires: libc.so.6(GLIBC_2.28)(64bit), libgcc_s.so.1()(64bit), libstdc++.so.6()(64bit)
 Requires: libnftables.so.1()(64bit), libz.so.1()(64bit), util-linux
-# Without this hint, dnf prefers hasys-python to the distribution's Python if a repository offers both.
-Suggests: (python(abi) >= 3.11)
-Recommends: iproute, kmod, nftables, restic, systemd
+Recommends: ca-certificates, iproute, kmod, nftables, restic, systemd
 
 %description
 Two servers and a witness agree through Raft on what should run and where. A
 reconciler makes it so, and clients keep using one virtual IP address.
 
-All libraries are inside but Python itself.
+The package contains its own Python and all Python libraries.
 
 %install
 mkdir -p %{buildroot}
@@ -34,6 +31,8 @@ cp -a @TREE@/. %{buildroot}
 /usr/bin/hasys
 /usr/bin/hasys-witness
 /usr/lib/hasys
+/usr/lib/systemd/system/hasys-prune.*
+/usr/lib/systemd/system/timers.target.wants/hasys-prune.timer
 /usr/share/doc/hasys
 /usr/share/selinux/packages/hasys.cil
 /usr/share/man/man1/hasys*
@@ -44,6 +43,7 @@ cp -a @TREE@/. %{buildroot}
 %dir /var/lib/hasys
 
 %pre
+set -e
 if [ "$1" -gt 1 ]; then
 @MAY_INSTALL@
 fi
@@ -62,9 +62,3 @@ fi
 
 %postun
 [ "$1" -gt 0 ] || rm -rf /usr/lib/hasys
-
-%transfiletriggerin -- /usr/bin/python3 /usr/lib/hasys-python
-/usr/lib/hasys/package python || :
-
-%transfiletriggerpostun -- /usr/bin/python3
-/usr/lib/hasys/package python || :

@@ -9,6 +9,8 @@ from tools.version import Version
 
 ROOT = Path(__file__).parents[2]
 PACKAGING_DIR = ROOT / "packaging"
+_SCRIPT_PARTS = ("may-install", "may-remove", "legacy/keep", "legacy/check_floor.py")
+"""The files that both formats include in their scripts. A part may include a later one."""
 
 
 def remove_earlier_builds(dist: Path, pattern: str) -> None:
@@ -36,9 +38,10 @@ class Release:
     def render_template(self, source: str, values: Mapping[str, object] | None = None) -> str:
         """Return a file from ``packaging/`` with its placeholders, such as ``@VERSION@``, substituted."""
         text = (PACKAGING_DIR / source).read_text("utf-8")
-        for step in ("may-install", "may-remove", "python/compile-python"):
-            placeholder = f"@{Path(step).name.upper().replace('-', '_')}@"
-            text = text.replace(placeholder, (PACKAGING_DIR / step).read_text("utf-8").strip())
+        for part in _SCRIPT_PARTS:
+            text = text.replace(
+                f"@{Path(part).stem.upper().replace('-', '_')}@", (PACKAGING_DIR / part).read_text("utf-8").strip()
+            )
         for name, value in {"VERSION": self.native_version, "LEVEL": LEVEL, **(values or {})}.items():
             text = text.replace(f"@{name}@", str(value))
         return text

@@ -1,23 +1,20 @@
-"""Build the wheel, sdist, .deb, .rpm and a client-only wheel, and the packages of hasys-python, into dist/."""
+"""Build the wheel, sdist, .deb, .rpm and a client-only wheel into dist/."""
 
 import argparse
 import os
 import platform
+from functools import partial
 
 from tools.packages import ROOT, Release, client, deb, elf, manpages, python, rpm, source, tree, wheels, windows
 from tools.packages.progress import Progress
 from tools.version import build_version, find_source
 
-_FORMATS = ("wheel", "deb", "rpm", "python")
+_FORMATS = ("wheel", "deb", "rpm")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="make packages", description=__doc__)
-    parser.add_argument(
-        "only",
-        nargs="*",
-        help="what to build: wheel, deb or rpm, and python for hasys-python in the same formats; default: all",
-    )
+    parser.add_argument("only", nargs="*", choices=_FORMATS, help="what to build; default: all")
     parser.add_argument("--machine", default=platform.machine(), choices=list(deb.ARCHITECTURES), help="processor")
     parser.add_argument("--check", action="store_true", help="check the .deb with lintian (takes minutes)")
     parser.add_argument("--reuse", action="store_true", help="build nothing if the last build made the same packages")
@@ -27,7 +24,7 @@ def main() -> None:
     dist, work = ROOT / "dist", ROOT / "build"
     dist.mkdir(exist_ok=True)
     progress = Progress()
-    formats = _select_formats(parser, arguments.only, progress)
+    formats = set(arguments.only or _FORMATS)
     builders = {name: builder for name, builder in {"deb": deb, "rpm": rpm}.items() if name in formats}
     last_build, identity = dist / ".last-build", {release.version, release.machine, "wheel", *formats}
     if arguments.reuse and last_build.exists() and identity <= set(last_build.read_text("utf-8").split()):
@@ -42,19 +39,14 @@ def main() -> None:
     packages = [wheel, sdist, client.build(release, work, dist), windows.build(wheel, dist)]
     if builders:
         dependencies = wheels.fetch(release.machine, work / "wheels", progress)
-        progress("unpacking and stripping the libraries")
-        tree.build(work / "tree", wheel, dependencies, release.epoch)
+        progress("preparing Python, and unpacking and stripping the libraries")
+        interpreter = python.fetch(release.machine, work)
+        tree.build(work / "tree", wheel, dependencies, release, partial(python.copy, interpreter))
         elf.check(work / "tree", release.machine)
         for name, builder in builders.items():
             progress(f"building the .{name}")
-            packages.append(builder.build("hasys", work / "tree", work, release, dist))
-    if "python" in formats:
-        progress(f"preparing {python.NAME}")
-        python.build(work / "python-tree", release.machine, work, release.epoch)
-        for name, builder in builders.items():
-            progress(f"building the .{name} of {python.NAME}")
-            python.link_certificates(work / "python-tree", name, release.epoch)
-            packages.append(builder.build(python.NAME, work / "python-tree", work, release, dist))
+            python.link_certificates(work / "tree", name, release.epoch)
+            packages.append(builder.build(work / "tree", work, release, dist))
     if arguments.check:
         for package in (package for package in packages if package.suffix == ".deb"):
             progress("checking the .deb with lintian")
@@ -63,21 +55,6 @@ def main() -> None:
     progress("done")
     for package in packages:
         print(f"{package.relative_to(ROOT)}  {package.stat().st_size / 2**20:.1f} MiB")
-
-
-def _select_formats(parser: argparse.ArgumentParser, requested: list[str], progress: Progress) -> set[str]:
-    """Return what to build. By default, hasys-python is omitted on a machine that cannot build it."""
-    formats = set(requested or _FORMATS)
-    if unknown := formats - set(_FORMATS):
-        parser.error(f"cannot build {', '.join(sorted(unknown))}; choose from {', '.join(_FORMATS)}")
-    if "python" in formats and not formats & {"deb", "rpm"}:
-        parser.error("python also needs a format; add deb or rpm")
-    if "python" in formats and not python.is_available():
-        if requested:
-            parser.error(f"{python.NAME} is built with micromamba; install that first")
-        progress(f"omitting {python.NAME}, because micromamba is not installed")
-        formats.remove("python")
-    return formats
 
 
 def _source_date_epoch() -> int:

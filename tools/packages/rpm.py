@@ -7,16 +7,14 @@ from pathlib import Path
 
 from tools.packages import Release, remove_earlier_builds
 
-_SPECS = {"hasys": "rpm/hasys.spec", "hasys-python": "python/hasys-python.spec"}
 
-
-def build(name: str, tree_root: Path, work: Path, release: Release, dist: Path, *, compress: bool = True) -> Path:
-    """Build the package ``name`` from the tree at ``tree_root`` and return its path."""
+def build(tree_root: Path, work: Path, release: Release, dist: Path, *, compress: bool = True) -> Path:
+    """Build the package from the tree at ``tree_root`` and return its path."""
     top = work / "rpm"
     shutil.rmtree(top, ignore_errors=True)
     top.mkdir()
-    spec = top / f"{name}.spec"
-    spec.write_text(release.render_template(_SPECS[name], {"TREE": tree_root}), "utf-8")
+    spec = top / "hasys.spec"
+    spec.write_text(release.render_template("rpm/hasys.spec", {"TREE": tree_root}), "utf-8")
     command = [
         "rpmbuild",
         "-bb",
@@ -32,5 +30,5 @@ def build(name: str, tree_root: Path, work: Path, release: Release, dist: Path, 
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(release.epoch)}
     subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
     (package,) = (top / "RPMS").rglob("*.rpm")
-    remove_earlier_builds(dist, f"{name}-[0-9]*.{release.machine}.rpm")
+    remove_earlier_builds(dist, f"hasys-[0-9]*.{release.machine}.rpm")
     return Path(shutil.move(package, dist / package.name))

@@ -1,8 +1,7 @@
-"""Build the installation tree of the .deb and the .rpm: a virtual environment and its supporting files.
+"""Build the installation tree of the .deb and the .rpm.
 
-``/usr/lib/hasys`` is a virtual environment, shipped as plain files, for the distribution's own Python. Files compiled
-for one Python version are below ``lib/python3.X``, and everything else is stored once in ``lib/all``. An upgrade of the
-distribution's Python therefore needs no change.
+``/usr/lib/hasys/runtime`` is a complete Python, with hasys and its libraries in ``site-packages``. It runs from any
+path, because ``packaging/home/package`` links it into a directory for each version.
 """
 
 import email
@@ -10,14 +9,17 @@ import gzip
 import os
 import shutil
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from tools.packages import PACKAGING_DIR, ROOT, shrink
-from tools.packages.wheels import ANY_PYTHON
+from tools.packages import PACKAGING_DIR, ROOT, Release, shrink
 
+PYTHON_VERSION = "3.15"
 INSTALL_DIR = Path("usr/lib/hasys")
-_DOC_DIR = Path("usr/share/doc/hasys")
+RUNTIME_DIR = INSTALL_DIR / "runtime"
+SITE_DIR = RUNTIME_DIR / f"lib/python{PYTHON_VERSION}/site-packages"
+DOC_DIR = Path("usr/share/doc/hasys")
+_UNIT_DIR = Path("usr/lib/systemd/system")
 _ENTRY_POINTS = {"hasys": "hasys.__main__", "hasys-witness": "hasys.cli.witness"}
 _LAUNCHER_TEMPLATE = """\
 #!/usr/lib/hasys/bin/python -I
@@ -27,50 +29,51 @@ from {module} import main
 
 sys.exit(main())
 """
-_PYVENV_CFG = "home = /nonexistent\ninclude-system-site-packages = false\n"
-"""An interpreter that finds no standard library near ``home`` uses the one that it was built for.
-
-With ``/usr/bin``, the interpreter of hasys-python would load the standard library of Ubuntu 22.04's Python 3.11.0rc1.
-"""
+_PYVENV_CFG = "include-system-site-packages = false\n"
+"""Without this file, Python would prefer the libraries in the user's ``~/.local``."""
 _COPYRIGHT = """\
 Copyright: the hasys developers
 
 hasys is under the Apache License 2.0 (/usr/share/common-licenses/Apache-2.0 on Debian, LICENSE in its dist-info directory).
 
-These libraries are in the package too, below /usr/lib/hasys/lib, each with its licence in its dist-info directory:
+The package also contains Python and the libraries that it needs, as built by conda-forge, except that the installation
+path was changed and unused files were removed. Their license texts are in the directory licenses.
 
-"""
+{python}
+These libraries are in the package too, each with its license in its dist-info directory below /{site}:
+
+{libraries}"""
 
 
-def build(root: Path, hasys_wheel: Path, wheels: Mapping[str, list[Path]], epoch: int) -> None:
-    """Write the tree to ``root``. ``wheels`` holds the dependencies of hasys by Python version."""
+def build(
+    root: Path, hasys_wheel: Path, wheels: Sequence[Path], release: Release, add_python: Callable[[Path], str]
+) -> None:
+    """Write the tree to ``root``. ``add_python`` puts the interpreter there, and returns the list of its licenses."""
     shutil.rmtree(root, ignore_errors=True)
-    for python, dependencies in wheels.items():
-        site = root / INSTALL_DIR / "lib" / (f"python{python}/site-packages" if python != ANY_PYTHON else "all")
-        for wheel in [*dependencies, *([hasys_wheel] if python == ANY_PYTHON else [])]:
-            _unpack(wheel, site, root / "usr" if wheel == hasys_wheel else None)
-        if python != ANY_PYTHON:
-            (site / "hasys.pth").write_text("/usr/lib/hasys/lib/all\n")
-    shrink.strip_debug_symbols(root / INSTALL_DIR / "lib")
-    shrink.link_duplicates(root / INSTALL_DIR / "lib")
-    (root / INSTALL_DIR / "pyvenv.cfg").write_text(_PYVENV_CFG)
-    shutil.copytree(
-        PACKAGING_DIR / "home", root / INSTALL_DIR, ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True
-    )
+    for directory in ("etc/hasys", "var/lib/hasys", DOC_DIR):
+        (root / directory).mkdir(parents=True)
+    python_licenses = add_python(root)
+    for wheel in (*wheels, hasys_wheel):
+        _unpack(wheel, root / SITE_DIR, root / "usr" if wheel == hasys_wheel else None)
+    shrink.strip_debug_symbols(root / RUNTIME_DIR)
+    (root / RUNTIME_DIR / "pyvenv.cfg").write_text(_PYVENV_CFG)
+    (root / RUNTIME_DIR / "version").write_text(f"{release.version}\n")
+    shutil.copytree(PACKAGING_DIR / "systemd", root / _UNIT_DIR)
+    (root / _UNIT_DIR / "timers.target.wants").mkdir()
+    (root / _UNIT_DIR / "timers.target.wants/hasys-prune.timer").symlink_to("../hasys-prune.timer")
+    shutil.copytree(PACKAGING_DIR / "home", root / INSTALL_DIR, dirs_exist_ok=True)
     for name, module in _ENTRY_POINTS.items():
         write_executable(root / "usr/bin" / name, _LAUNCHER_TEMPLATE.format(module=module))
     for page in (root / "usr/share/man/man1").iterdir():
         write_gzip(page.with_name(f"{page.name}.gz"), page.read_text("utf-8"))
         page.unlink()
-    for directory in ("etc/hasys", "var/lib/hasys", _DOC_DIR):
-        (root / directory).mkdir(parents=True)
     for name, target in {"manual": "pages", "examples": "examples"}.items():  # symlinks, because hasys reads these too
-        (root / _DOC_DIR / name).symlink_to(os.path.relpath(INSTALL_DIR / "lib/all/hasys" / target, _DOC_DIR))
-    (root / _DOC_DIR / "copyright").write_text(
-        _COPYRIGHT + "".join(sorted(_license_lines(root / INSTALL_DIR / "lib"))), "utf-8"
-    )
-    write_gzip(root / _DOC_DIR / "NEWS.gz", (ROOT / "CHANGELOG.md").read_text("utf-8"))
-    normalize(root, epoch)
+        (root / DOC_DIR / name).symlink_to(os.path.relpath(SITE_DIR / "hasys" / target, DOC_DIR))
+    libraries = "".join(sorted(_license_lines(root / SITE_DIR)))
+    notice = _COPYRIGHT.format(python=python_licenses, site=SITE_DIR, libraries=libraries)
+    (root / DOC_DIR / "copyright").write_text(notice, "utf-8")
+    write_gzip(root / DOC_DIR / "NEWS.gz", (ROOT / "CHANGELOG.md").read_text("utf-8"))
+    normalize(root, release.epoch)
 
 
 def normalize(root: Path, epoch: int) -> None:
@@ -88,9 +91,8 @@ def normalize(root: Path, epoch: int) -> None:
 
 
 def size_kib(root: Path) -> int:
-    """Return the size of the files in KiB, counting hard-linked files once."""
-    files = {(status := path.lstat()).st_ino: status.st_size for path in root.rglob("*") if not path.is_dir()}
-    return sum(-(-size // 1024) for size in files.values())
+    """Return the size of the files in KiB."""
+    return sum(-(-path.lstat().st_size // 1024) for path in root.rglob("*") if not path.is_dir())
 
 
 def write_executable(path: Path, text: str) -> None:

@@ -1,13 +1,14 @@
-"""Download the wheels that the .deb and the .rpm bundle, for each Python version.
+"""Download the wheels that the .deb and the .rpm bundle.
 
 The versions and the hashes come from requirements.lock.
 """
 
+import hashlib
 import importlib.metadata
 import re
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from packaging.requirements import Requirement
@@ -15,13 +16,10 @@ from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from tools.packages import ROOT
 from tools.packages.progress import Progress
+from tools.packages.tree import PYTHON_VERSION
 
-PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
-"""The Python versions that one package supports: those of Debian 12 and 13, Ubuntu 24.04 and later, RHEL 9 and 10."""
-ANY_PYTHON = ""
-"""The key for wheels that work with every Python version."""
-_MANYLINUX_SUFFIXES = ("2014", "_2_17", "_2_28")
-"""The manylinux tags whose wheels work on every distribution that has these Python versions."""
+_MANYLINUX_SUFFIXES = ("2014", *(f"_2_{minor}" for minor in range(17, 29)))
+"""The manylinux tags whose wheels work with the oldest supported glibc."""
 _FROM_SOURCE = {"pysyncobj"}
 """Projects without a wheel on PyPI. They are pure Python, so a wheel is built from the sdist that the lock file
 pins.
@@ -30,33 +28,16 @@ _LOCK_ENTRY_PATTERN = re.compile(r"^([a-z0-9._-]+)==.*?(?=^[a-z])", re.M | re.S)
 _MARKER_PATTERN = re.compile(r"^([^\s;]+) *;[^\\\n]*")
 
 
-def fetch(machine: str, directory: Path, progress: Progress) -> Mapping[str, list[Path]]:
-    """Return the wheels of all dependencies of hasys for an architecture (``x86_64`` or ``aarch64``).
-
-    The result is keyed by Python version. Wheels that work with every version are under ``ANY_PYTHON``.
-    """
-    by_python: dict[str, list[Path]] = {ANY_PYTHON: []}
-    for python in PYTHON_VERSIONS:
-        version_dir = directory / f"{machine}-{python}"
-        version_dir.mkdir(parents=True, exist_ok=True)
-        shared = {_project_name(wheel) for wheel in by_python[ANY_PYTHON]}
-        needed = _required_projects(python) - shared
-        if {_project_name(wheel) for wheel in version_dir.glob("*.whl")} != needed:
-            progress(f"downloading {len(needed)} libraries for Python {python}")
-            _download(needed, machine, python, version_dir)
-        wheels = sorted(version_dir.glob("*.whl"))
-        by_python[python] = [wheel for wheel in wheels if _is_specific_to(wheel, python)]
-        by_python[ANY_PYTHON] += [wheel for wheel in wheels if not _is_specific_to(wheel, python)]
-    return by_python
-
-
-def _project_name(wheel: Path) -> str:
-    return parse_wheel_filename(wheel.name)[0]
-
-
-def _is_specific_to(wheel: Path, python: str) -> bool:
-    abi = f"cp{python.replace('.', '')}"
-    return any(tag.abi == abi for tag in parse_wheel_filename(wheel.name)[3])
+def fetch(machine: str, directory: Path, progress: Progress) -> list[Path]:
+    """Return the wheels of all dependencies of hasys for an architecture (``x86_64`` or ``aarch64``)."""
+    needed = _required_projects(PYTHON_VERSION)
+    lock = hashlib.sha256((ROOT / "requirements.lock").read_bytes()).hexdigest()[:12]
+    cache = directory / f"{machine}-{PYTHON_VERSION}-{lock}"
+    cache.mkdir(parents=True, exist_ok=True)
+    if {parse_wheel_filename(wheel.name)[0] for wheel in cache.glob("*.whl")} != needed:
+        progress(f"downloading {len(needed)} libraries")
+        _download(needed, machine, PYTHON_VERSION, cache)
+    return sorted(cache.glob("*.whl"))
 
 
 def _download(names: set[str], machine: str, python: str, directory: Path) -> None:

@@ -12,10 +12,11 @@ from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, warn
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import msg
-from hasys.node.installation import upgrade_restart
+from hasys.node.installation import upgrade_restart, versions
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.shared_witness import installation, service
 from hasys.node.shared_witness.registry import Registry
+from hasys.util.installation import find_home, lasting_python
 
 
 @click.command()
@@ -48,12 +49,14 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
         warn_about_gated_jobs()
         return
     is_shared_witness = service.is_installed(unit_dir)
+    configs = [*(member.config for member in members), *(Registry().configs().values() if is_shared_witness else ())]
     if for_level is not None:
-        shared = Registry().configs().values() if is_shared_witness else ()
-        for config in (*(member.config for member in members), *shared):
+        for config in configs:
             upgrade_restart.check_level_supported(for_level, config)
         return
     with redirect_stdout(sys.stderr) if output == "json" else nullcontext():
+        if not dry_run:
+            upgrade_restart.switch_virtual_environment(configs, echo)
         if not members and not is_shared_witness:
             _print_installation_advice(unit_dir)
         replaced = {
@@ -65,6 +68,8 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
         if is_shared_witness:
             was_restarted = installation.restart_after_upgrade(unit_dir, echo, warn, needed=needed, dry_run=dry_run)
             replaced[service.UNIT] = ["store"] if was_restarted else []
+    if not dry_run and (home := find_home()):
+        versions.prune(home)
     if output == "json":
         print_json({"replaced": replaced})
 
@@ -99,7 +104,7 @@ def _print_installation_advice(unit_dir: Path) -> None:
         msg(
             "cli_renew.no_service",
             "no node on this machine runs as a service of this installation ({path}); nothing to restart",
-            path=sys.executable,
+            path=lasting_python(),
         )
     )
     for path in upgrade_restart.configs_of_other_installations(unit_dir):

@@ -13,6 +13,7 @@ from hasys.comparison.software import listing
 from hasys.comparison.software.listing import DATA_DIRECTORIES, DIST_INFO
 from hasys.model.protected_paths import check_replicable_path
 from hasys.model.shell_variables import MAX_PATH_CHARS
+from hasys.util.installation import find_home
 
 MAX_PARTS = 400
 """The number of entries of a shared directory that are compared."""
@@ -46,7 +47,7 @@ class SoftwareSearch:
 
     def __init__(self, machine: Machine, packages: PackageDatabase) -> None:
         self._machine, self._packages = machine, packages
-        prefixes = {sys.prefix, sys.base_prefix} - {"/usr", "/usr/local"}
+        prefixes = {str(find_home() or sys.prefix), sys.base_prefix} - {"/usr", "/usr/local"}
         self._own_paths = [os.path.dirname(hasys.__file__), *prefixes]
 
     def find_around(self, path: str) -> Iterator[tuple[str, bool]]:

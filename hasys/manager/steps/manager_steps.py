@@ -4,7 +4,6 @@ import os
 import shlex
 import shutil
 import socket
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -34,6 +33,7 @@ from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.programs import show_unit, systemctl
 from hasys.util import dataclass_json, systemd
 from hasys.util.files import PUBLIC_MODE, replace_file
+from hasys.util.installation import lasting_python
 from hasys.workflows.progress import ignore_progress
 
 _MANAGER = SandboxedService("hasys-manager", "manager: web interface")
@@ -142,7 +142,7 @@ def install(protection: ManagerProtection, node: str) -> None:
 
 def _render_standby_unit(protection: ManagerProtection, node: str, certificate: tuple[Path, Path] | None) -> str:
     """Return the unit. It starts and stops with the member, so that an uninstalled node does not serve its replica."""
-    snapshot, standby = [sys.executable, "-P", "-m", "hasys", "manager", "snapshot"], ["manager", "standby", node]
+    snapshot, standby = [lasting_python(), "-P", "-m", "hasys", "manager", "snapshot"], ["manager", "standby", node]
     if certificate is not None:  # LoadCredential= is not used, because systemd 247 then cannot run ExecStartPre=.
         snapshot += _certificate_options(certificate)
         standby += _certificate_options(StandbyDirectory().user_certificate)

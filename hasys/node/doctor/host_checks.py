@@ -78,18 +78,12 @@ def check_python() -> Finding:
     detail, tested = f"{platform.python_version()} ({sys.executable})", software_versions.tested_pythons()
     if not tested or f"{sys.version_info.major}.{sys.version_info.minor}" in tested:
         return Finding(GOOD, "python", detail)
-    oldest, newest = tested[0], tested[-1]
-    return Finding(
-        WARN,
-        "python",
-        detail,
-        msg(
-            "doctor.python_untested",
-            "hasys was not tested with this version; use Python {oldest} to {newest}",
-            oldest=oldest,
-            newest=newest,
-        ),
+    advice = msg(
+        "doctor.python_untested",
+        "hasys was not tested with this version; use Python {version}, or the .deb or .rpm, which contain it",
+        version=tested[-1],
     )
+    return Finding(WARN, "python", detail, advice)
 
 
 def check_libraries() -> Finding:

@@ -70,7 +70,7 @@ def list_libraries() -> list[Library]:
 
 
 def tested_pythons() -> list[str]:
-    """Return the tested Python versions, such as ``3.11``, oldest first."""
+    """Return the tested Python versions, such as ``3.15``, oldest first."""
     package = _package_metadata()
     classifiers = package.metadata.get_all("Classifier") or [] if package else []
     return [line.rpartition(" ")[2] for line in classifiers if re.search(r":: Python :: 3\.\d+$", line)]

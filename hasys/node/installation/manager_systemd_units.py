@@ -16,6 +16,7 @@ from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT, SETTINGS_FILE
 from hasys.node.installation import unit_files
 from hasys.util import systemd
+from hasys.util.installation import lasting_python
 from hasys.util.systemd import UNIT_DIR
 from hasys.workflows.progress import ProgressCallback
 
@@ -39,7 +40,7 @@ class SandboxedService:
 
     def render_unit(self, arguments: list[str], certificate: tuple[Path, Path] | None = None) -> str:
         """Return the unit that runs hasys with these arguments."""
-        command = [sys.executable, "-P", "-m", "hasys", *arguments]
+        command = [lasting_python(), "-P", "-m", "hasys", *arguments]
         credentials, tls_options = "", ""
         if certificate is not None:  # The service user cannot read root's files, so systemd passes them in.
             credentials = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"

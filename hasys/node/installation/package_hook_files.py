@@ -4,7 +4,6 @@ dpkg aborts if a hook fails, so the configured command limits the hook's time an
 """
 
 import shlex
-import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -14,6 +13,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.util.install_hints import DNF, detect_package_manager
+from hasys.util.installation import find_home, lasting_python
 from hasys.util.package_holds import PackageHolds
 
 TIMEOUT_SECONDS = 60
@@ -59,10 +59,11 @@ class Hasys(dnf.Plugin):
 
 def hook_command(config: NodeConfig, arguments: str) -> str:
     """Return the shell command that runs the hook, and that never fails."""
-    # While hasys itself is upgraded or removed, its files may be missing. With DPKG_ROOT, dpkg changes another system.
-    run_dir, hook_file = shlex.quote(str(config.run_dir)), shlex.quote(str(_HOOK_FILE))
+    # While hasys itself is removed, its files may be missing. With DPKG_ROOT, dpkg changes another system.
+    run_dir = shlex.quote(str(config.run_dir))
+    hook_file = shlex.quote(lasting_python() if find_home() else str(_HOOK_FILE))
     conditions = f"[ ! -w {run_dir} ] || [ ! -f {hook_file} ] || [ x${{DPKG_ROOT:+set}} != x ]"
-    program = shlex.join([sys.executable, "-P", "-m", _HOOK_MODULE, str(config.path)])
+    program = shlex.join([lasting_python(), "-P", "-m", _HOOK_MODULE, str(config.path)])
     return f"{conditions} || timeout -s KILL {TIMEOUT_SECONDS} {program} {arguments} </dev/null || true"
 
 

@@ -1,13 +1,13 @@
 """The systemd unit that continues ``hasys cluster patch`` after it has rebooted the machine on which it runs."""
 
 import shlex
-import sys
 from contextlib import suppress
 from pathlib import Path
 
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.util.commands import IdleTimeout
 from hasys.util.files import PUBLIC_MODE, replace_file, sync_directory
+from hasys.util.installation import lasting_python
 
 UNIT = "hasys-rolling.service"
 _LINK = Path("multi-user.target.wants") / UNIT
@@ -18,7 +18,7 @@ def install(context: Path, timeout: float) -> None:
     arguments = ["--context", str(context.resolve()), "cluster", "patch", "--continue"]
     if not isinstance(timeout, IdleTimeout):  # As an option, the default would become a fixed limit.
         arguments += ["--timeout", f"{timeout:.0f}s"]
-    command = shlex.join([sys.executable, "-P", "-m", "hasys", *arguments]).replace("%", "%%")
+    command = shlex.join([lasting_python(), "-P", "-m", "hasys", *arguments]).replace("%", "%%")
     text = f"""\
 [Unit]
 Description=hasys cluster patch, continued after a reboot

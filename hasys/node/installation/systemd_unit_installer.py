@@ -3,7 +3,6 @@
 import os
 import shlex
 import shutil
-import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +20,7 @@ from hasys.node.shared_witness import service as shared_service
 from hasys.node.shared_witness.registry import Registry
 from hasys.node.supervision.process_specs import member_roles, restart_statuses
 from hasys.util import systemd
+from hasys.util.installation import lasting_python
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
 UNIT_DIR = systemd.UNIT_DIR
@@ -229,7 +229,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=notify
 SyslogIdentifier=hasys
-ExecStart={_quote_for_unit(hasys_command(config, role, "run"))}
+ExecStart={_quote_for_unit(_unit_command(config, role, "run"))}
 {_restart_condition(config, role)}
 {_RESTART_SETTINGS.get(role, "RestartSec=200ms")}
 WatchdogSec={_watchdog_seconds(config, role):g}s
@@ -330,7 +330,7 @@ def render_command_files_unit(config: NodeConfig, command_files: CommandFileWatc
                 path=settings_path,
             )
         )
-    command = [sys.executable, "-P", "-m", "hasys", "--context", str(settings_path), "command-files"]
+    command = [lasting_python(), "-P", "-m", "hasys", "--context", str(settings_path), "command-files"]
     return f"""\
 [Unit]
 Description=hasys command files in {directory} ({config.name} of {config.cluster})
@@ -369,7 +369,7 @@ ConditionDirectoryNotEmpty={str(config.data_dir / "directories").replace("%", "%
 Type=oneshot
 RemainAfterExit=yes
 SyslogIdentifier=hasys
-ExecStart={_quote_for_unit([sys.executable, "-P", "-m", "hasys.cli.boot_hook", str(config.path)])}
+ExecStart={_quote_for_unit([lasting_python(), "-P", "-m", "hasys.cli.boot_hook", str(config.path)])}
 TimeoutStartSec=30s
 TimeoutStopSec=1s
 """
@@ -377,7 +377,7 @@ TimeoutStopSec=1s
 
 def _render_node_unit(config: NodeConfig, parts: Sequence[str]) -> str:
     wants = " ".join(parts)
-    stop_command = hasys_command(config, "node", "hand-over")
+    stop_command = _unit_command(config, "node", "hand-over")
     common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
     hand_over = (
         f"ExecStop={_quote_for_unit(stop_command)}\n"
@@ -400,6 +400,10 @@ ExecStart=/bin/true
 [Install]
 WantedBy=multi-user.target
 """
+
+
+def _unit_command(config: NodeConfig, *args: str) -> list[str]:
+    return [lasting_python(), *hasys_command(config, *args)[1:]]
 
 
 def _quote_for_unit(command: list[str]) -> str:

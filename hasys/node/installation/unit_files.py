@@ -2,13 +2,13 @@
 
 import hashlib
 import re
-import shlex
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
+from hasys.node.installation import versions
 from hasys.util.files import PUBLIC_MODE, replace_files
+from hasys.util.installation import is_own_python
 from hasys.workflows.progress import ProgressCallback
 
 _HEADER = re.compile(r"# Written by hasys \((\w+)\).*\n")
@@ -27,6 +27,7 @@ def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path, on_w
 
     Raises ``OSError``.
     """
+    versions.ensure_launcher()
     files = {unit_dir / name: (text.encode(), PUBLIC_MODE) for name, text in units.items()}
     for name, text in units.items():
         existing = (unit_dir / name).read_text("utf-8") if (unit_dir / name).exists() else ""
@@ -48,8 +49,9 @@ def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path, on_w
 
 
 def runs_this_installation(unit: Path) -> bool:
-    """Return whether a unit file starts the Python of this process. Raises ``OSError``."""
-    return f"={shlex.quote(sys.executable).replace('%', '%%')} " in unit.read_text("utf-8")
+    """Return whether a unit file starts the Python of this installation. Raises ``OSError``."""
+    programs = re.findall(r"^Exec\w+=('[^']*'|\S+) ", unit.read_text("utf-8"), re.MULTILINE)
+    return any(is_own_python(program.strip("'").replace("%%", "%")) for program in programs)
 
 
 def _was_edited(text: str) -> bool:

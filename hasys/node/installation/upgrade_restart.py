@@ -12,13 +12,14 @@ import shlex
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import hasys
+from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard import agent_restart
@@ -26,13 +27,14 @@ from hasys.guard.guard_restart_watchdog import BACK, READY
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
 from hasys.node import paths as node_paths
-from hasys.node.installation import package_hook_files, unit_files
+from hasys.node.installation import package_hook_files, unit_files, versions
 from hasys.node.installation.systemd_unit_installer import node_unit_name, remove_service, render_units
 from hasys.node.membership.machine_verification import filter_local_addresses
 from hasys.node.process_entry import hasys_command
 from hasys.node.supervision.process_specs import member_roles
 from hasys.util import commands, grpc_event_loop, systemd
 from hasys.util.files import exclusive_lock
+from hasys.util.installation import find_home, is_own_python
 from hasys.util.role_lock import ProcessIdentity, RoleLock
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
@@ -121,19 +123,37 @@ def _roles_running_old_code(config: NodeConfig) -> Sequence[str]:
 def is_older_than_installation(process: ProcessIdentity) -> bool:
     """Return whether a process started before the files of hasys were installed.
 
-    The result may be wrong if the wall clock has been changed since the installation.
+    Without a directory for each version, the result may be wrong if the wall clock has been changed since then.
     """
+    if find_home():
+        return not versions.runs_this_version(process.pid)
     changed_at = max(file.stat().st_ctime for file in Path(hasys.__file__).parent.rglob("*.py"))
     installed_at = time.clock_gettime(time.CLOCK_BOOTTIME) - (time.time() - changed_at)
     return process.start_time / os.sysconf("SC_CLK_TCK") < installed_at
 
 
+def switch_virtual_environment(configs: Iterable[NodeConfig], on_progress: ProgressCallback) -> None:
+    """Make this version the current one of an installation by pip. The packages switch their own.
+
+    Raises ``Refused`` if the version cannot start, or is too old for the cluster of one of these members.
+    """
+    home, version = find_home(), Path(sys.prefix)
+    if home is None or sys.prefix == sys.base_prefix or versions.find_current(home) == version:
+        return
+    for config in configs:
+        check_level_supported(LEVEL, config)
+    verify_installation()
+    os.sync()  # pip does not, and after a power loss the launcher must not start an incomplete directory.
+    versions.activate(version)
+    on_progress(msg("renew.switched", "{home} now starts {version}", home=home, version=version))
+
+
 def find_installed_members(unit_dir: Path, on_skipped: ProgressCallback = ignore_progress) -> list[InstalledMember]:
-    """Return every member whose units, as written by ``hasys install``, run the current Python interpreter."""
+    """Return every member whose units, as written by ``hasys install``, run this installation."""
     members: dict[Path, InstalledMember] = {}
     for unit in sorted(unit_dir.glob("hasys-*.service")):
         argv = _parse_exec_start(unit.read_text("utf-8"))
-        if argv[:1] == [sys.executable] and "--config" in argv:
+        if "--config" in argv and is_own_python(argv[0]):
             path = Path(argv[argv.index("--config") + 1])
             if path not in members:
                 try:

@@ -1,7 +1,6 @@
 """The systemd unit of the shared witness, and the removal of a cluster from the running service."""
 
 import shlex
-import sys
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
@@ -9,6 +8,7 @@ from hasys.model.errors import TimedOut
 from hasys.node.installation import unit_files
 from hasys.node.shared_witness.registry import Registry
 from hasys.util import systemd
+from hasys.util.installation import lasting_python
 from hasys.util.waiting import wait_until
 from hasys.workflows.progress import ProgressCallback
 
@@ -18,7 +18,7 @@ TIMEOUT_SECONDS = 30.0
 
 
 def render_unit() -> str:
-    command = shlex.join([sys.executable, "-P", "-m", "hasys", "witness", "serve"]).replace("%", "%%")
+    command = shlex.join([lasting_python(), "-P", "-m", "hasys", "witness", "serve"]).replace("%", "%%")
     text = f"""\
 [Unit]
 Description=hasys shared witness

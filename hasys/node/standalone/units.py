@@ -2,7 +2,6 @@
 
 import re
 import shlex
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from graphlib import TopologicalSorter
@@ -20,6 +19,7 @@ from hasys.ocf.secrets import read_secret_file
 from hasys.resources.share import NfsExporter, SmbExporter
 from hasys.resources.spec_defaults import address_of
 from hasys.util import systemd
+from hasys.util.installation import lasting_python
 from hasys.v1 import objects_pb2 as pb
 
 HEADER = "# Written by 'hasys recover --standalone'. 'hasys recover --standalone --undo' removes this file.\n"
@@ -212,7 +212,7 @@ def _render(obj: pb.Object, node: str, variables: dict[str, str]) -> Sequence[st
         case "delay":
             return *_ONESHOT, f"ExecStart=/bin/sleep {duration_field_seconds(obj.delay.spec, 'duration'):g}"
         case "shared_disk":
-            disk, removal = obj.shared_disk, (sys.executable, "-I", "-m", "hasys.node.volumes.reservations")
+            disk, removal = obj.shared_disk, (lasting_python(), "-I", "-m", "hasys.node.volumes.reservations")
             if disk.spec.reservation != pb.SharedDiskSpec.Auto:
                 return _render_mount(disk.spec)
             # Another node may have reserved the disk. If hasys is broken, the mount is still tried.

@@ -5,12 +5,12 @@ such a unit, so ``systemctl reload postgresql`` and ``systemctl restart postgres
 """
 
 import shlex
-import sys
 from pathlib import Path
 
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, setpriv_prefix
 from hasys.util import systemd
 from hasys.util.files import path_exists
+from hasys.util.installation import lasting_python
 
 CONFIG_DIR = Path("/etc/postgresql")
 _HEADER = "# Written by hasys, which removes this file when it no longer manages the database.\n"
@@ -44,7 +44,7 @@ def redirect(cluster: PostgresCluster, group: str, resource: str, node: str) -> 
     if (paths := _drop_ins(cluster)) is None:
         return
     reload = [*setpriv_prefix(cluster.user), cluster.program("pg_ctl"), "reload", "-D", str(cluster.data)]
-    restart = [sys.executable, "-P", "-m", "hasys", "postgresql", "restart", f"{group}/{resource}", "--node", node]
+    restart = [lasting_python(), "-P", "-m", "hasys", "postgresql", "restart", f"{group}/{resource}", "--node", node]
     parent = _PARENT_UNIT.format(
         reload=shlex.join(reload).replace("%", "%%"),
         restart=shlex.join([*restart, "--force", "--yes"]),

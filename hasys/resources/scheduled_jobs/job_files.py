@@ -29,6 +29,7 @@ from hasys.resources.scheduled_jobs import templates
 from hasys.resources.scheduled_jobs.conffiles import Conffiles
 from hasys.util import systemd
 from hasys.util.files import MAX_TEXT_BYTES, read_or_empty, read_regular, replace_file, replace_symlink
+from hasys.util.installation import find_home, lasting_python
 
 MAX_PROGRAM_BYTES = 128 << 20
 """The size up to which a job other than a crontab is read. One in /etc/cron.daily can be a large program."""
@@ -111,6 +112,7 @@ class JobFiles:
         jobs = [job for job in self.list_jobs(selection) if job.is_among(selection) and job.is_scheduled]
         jobs = [job for job in jobs if from_other_groups or job.group in ("", self.group)]
         python = os.path.realpath(sys.executable)  # A virtual environment may be closed to other users.
+        python = lasting_python() if python.startswith(f"{sys.prefix}/") and find_home() else python
         self.write(names.gate_program(self.group), templates.gate_program(self.group, python), 0o755)
         self.write(names.restore_program(self.group), templates.restore_program(self.group), 0o755)
         for job in jobs:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from hasys.linux.disks import reservation
 from hasys.util.files import replace_file
+from hasys.util.installation import lasting_python
 
 RULES_DIRECTORY = Path("/run/udev/rules.d")
 
@@ -22,7 +23,7 @@ def write_rule(wwid: str, key: int) -> None:
     RULES_DIRECTORY.mkdir(parents=True, exist_ok=True)
     rule = (
         f'ACTION=="add", SUBSYSTEM=="block", ENV{{DEVTYPE}}=="disk", ATTRS{{wwid}}=="{wwid}", '
-        f"RUN+=\"'{sys.executable}' -I -m hasys.resources.volume.late_paths $devnode {key}\"\n"
+        f"RUN+=\"'{lasting_python()}' -I -m hasys.resources.volume.late_paths $devnode {key}\"\n"
     )
     replace_file(_rule_file(wwid), rule.encode(), 0o644, durable=False)
 

@@ -79,7 +79,7 @@ def test_untested_python_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     assert host_checks.check_python().state == GOOD
     monkeypatch.setattr(software_versions, "tested_pythons", lambda: ["3.1", "3.2"])
     finding = host_checks.check_python()
-    assert (finding.state, "3.1 to 3.2" in finding.fix) == (WARN, True)
+    assert (finding.state, "use Python 3.2," in finding.fix) == (WARN, True)
 
 
 def test_untested_library_is_reported_with_install_command(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,6 +20,7 @@ from hasys.config import NodeConfig
 from hasys.features.protect.steps.preparation.blueprint import ABSENT, DIRECTORY, FILE, LINK, Entry
 from hasys.model.difference_rules import is_other_script
 from hasys.model.protected_paths import check_replicable_file
+from hasys.util.installation import find_home
 
 MAX_HASHED_BYTES = 256 << 20
 """A larger file is compared by its size and its modification time."""
@@ -50,7 +51,7 @@ def open_examiner(config: NodeConfig, managed_paths: Collection[str]) -> Examine
 
 def list_own_paths(config: NodeConfig) -> list[str]:
     """Return the directories of hasys, wherever it is installed."""
-    paths = [config.path.parent.parent, config.data_dir, config.run_dir, Path(hasys.__file__).parent]
+    paths = [config.path.parent.parent, config.data_dir, config.run_dir, find_home() or Path(hasys.__file__).parent]
     return [*map(os.path.realpath, paths), *([sys.prefix] if sys.prefix != sys.base_prefix else [])]
 
 

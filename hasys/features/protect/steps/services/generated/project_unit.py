@@ -5,7 +5,6 @@ import os
 import pwd
 import re
 import shutil
-import sys
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -29,6 +28,7 @@ from hasys.node.compose.lifecycle import list_external_networks
 from hasys.node.compose.project import Config, Project
 from hasys.node.compose.supervisor import list_images
 from hasys.util import docker
+from hasys.util.installation import lasting_python
 
 START_SECONDS = 600
 """The start includes the health checks that ``depends_on`` waits for."""
@@ -285,7 +285,7 @@ def _check_layers(running: Sequence[Container], skipped: Collection[str]) -> Fin
 
 
 def _render(project: Project, programs: Sequence[str], stop_timeout: int) -> str:
-    command = (sys.executable, "-P", "-m", "hasys.node.compose", project.directory)
+    command = (lasting_python(), "-P", "-m", "hasys.node.compose", project.directory)
     assertions = "".join(f"AssertPathExists={path}\n" for path in programs)
     return f"""{HEADER}[Unit]
 Description=Docker Compose project {project.name}
