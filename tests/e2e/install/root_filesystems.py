@@ -24,7 +24,7 @@ MIRRORED_PACKAGES = {
 dnf is for the tests of the .rpm.
 """
 SUITES = ("bookworm", "trixie")
-"""The releases whose own Python is recent enough."""
+"""The releases on which the installation is tested."""
 CACHE_DIR = Path(os.environ.get("HASYS_ROOTS", "/var/cache/hasys-roots"))
 MIRROR_DIR = "/srv/debian"
 """The path of the local mirror within the root file system."""

@@ -26,6 +26,7 @@ from tests.e2e.install import root_filesystems
 from tests.e2e.install.bare_machine import PATH, BareMachine
 from tests.support.lab.environment import lab_or_skip
 from tests.support.ports import free_port
+from tools.packages.tree import SITE_DIR
 from tools.version import Version, build_version, write_version
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
@@ -104,7 +105,7 @@ def _install_deb(home: Path, deb: Path) -> Installation:
     """Unpack the package, and run only the part of its hook that does not concern the services of this host."""
     _run("dpkg-deb", "--extract", deb, home / "package")
     installation = Installation(home, "hasys", str(_deb_version(deb)), home / "package")
-    _run(*installation.command("/usr/lib/hasys/package", "python"))
+    _run(*installation.command("/usr/lib/hasys/package", "activate"))
     return installation
 
 
@@ -179,7 +180,7 @@ def _repack(deb: Path, version: Version, directory: Path) -> None:
     """Write the package to ``directory`` with the version that the build of another commit would have."""
     tree = directory / "tree"
     _run("dpkg-deb", "--raw-extract", deb, tree)
-    write_version(tree / "usr/lib/hasys/lib/all", version)
+    write_version(tree / SITE_DIR, version)
     control = tree / "DEBIAN/control"
     control.write_text(re.sub(r"(?m)^Version: .*", f"Version: {version.native}", control.read_text("utf-8")), "utf-8")
     _run("dpkg-deb", "-Znone", "--build", tree, directory / "later.deb")

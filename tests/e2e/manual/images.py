@@ -4,6 +4,7 @@ A page that only requires a package gets a layer in which that package is alread
 machine in every test would take most of the suite's time.
 """
 
+import copy
 import fcntl
 import hashlib
 import shutil
@@ -15,7 +16,8 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.e2e.install.bare_machine import PATH
-from tests.e2e.install.root_filesystems import CACHE_DIR, MIRROR_DIR, SUITES, ensure_rootfs
+from tests.e2e.install.root_filesystems import CACHE_DIR, MIRROR_DIR, ensure_rootfs
+from tools.packages.tree import INSTALL_DIR, RUNTIME_DIR, SITE_DIR
 
 MIRRORED_PACKAGES = (
     "ansible-core", "bind9", "bind9-dnsutils", "curl", "etcd-client", "etcd-server", "fence-agents", "firewalld",
@@ -25,7 +27,6 @@ MIRRORED_PACKAGES = (
 """The packages that pages require or install, besides those that every mirror has."""
 COMMON_PACKAGES = ("curl", "openssh-server")
 """The packages that the manual expects on any server."""
-_INSTALLED_SOURCE_DIR = "usr/lib/hasys/lib/all/hasys"
 
 _LAYER_SCRIPT = f"""
 set -e
@@ -61,16 +62,16 @@ class Images:
 
         If ``checkout_layer`` is an empty directory, the source files of this checkout are copied into it and replace
         the installed ones. A change can then be tested without building the package again. Another ``suite`` than
-        Debian 12 has only the common packages. If it needs hasys-python, that package must lie next to ``package``.
+        Debian 12 has only the common packages.
         """
-        self.package = package
-        private_python = package.with_name(package.name.replace("hasys_", "hasys-python_"))
-        self._packages = [package] if suite in SUITES else [package, private_python]
+        self.package = self._installed_package = package
         mirrored = MIRRORED_PACKAGES if suite == "bookworm" else COMMON_PACKAGES
-        self._rootfs = str(ensure_rootfs(suite, self._packages, mirrored))
+        self._rootfs = str(ensure_rootfs(suite, [package], mirrored))
         self._checkout_layer = checkout_layer
         if checkout_layer:
-            target = checkout_layer / _INSTALLED_SOURCE_DIR
+            version = subprocess.check_output(["dpkg-deb", "--field", package, "Version"], text=True).strip()
+            directory = checkout_layer / INSTALL_DIR / "versions" / f"{version.replace('~', '.')}-1"
+            target = directory / SITE_DIR.relative_to(RUNTIME_DIR) / "hasys"
             subprocess.run([sys.executable, "-m", "compileall", "-qq", str(ROOT / "hasys")], check=False)
             shutil.copytree(ROOT / "hasys", target)
 
@@ -82,10 +83,16 @@ class Images:
         tree = self._checkout_layer.with_name("package-tree")
         package = tree.with_name(self.package.name)
         subprocess.run(["dpkg-deb", "--raw-extract", self.package, tree], check=True)
-        shutil.copytree(self._checkout_layer / _INSTALLED_SOURCE_DIR, tree / _INSTALLED_SOURCE_DIR, dirs_exist_ok=True)
+        shutil.copytree(ROOT / "hasys", tree / SITE_DIR / "hasys", dirs_exist_ok=True)
         subprocess.run(["dpkg-deb", "-Znone", "--build", tree, package], check=True)
         shutil.rmtree(tree)
         return package
+
+    def with_installed(self, package: Path) -> Images:
+        """Return the same images, but with another .deb installed."""
+        images = copy.copy(self)
+        images._installed_package, images._checkout_layer = package, None
+        return images
 
     def without_hasys(self, software: Sequence[str] = ()) -> str:
         """Return a Debian server with the packages ``software``."""
@@ -98,7 +105,7 @@ class Images:
     def installed(self) -> str:
         """Return a Debian server with the hasys package, as a base for cached layers."""
         common = _add_layer(self._rootfs, _COMMON_SCRIPT)
-        return _add_layer(common, "apt-get -y -qq install /tmp/*.deb", self._packages)
+        return _add_layer(common, "apt-get -y -qq install /tmp/*.deb", [self._installed_package])
 
     def with_checkout(self, layers: str) -> str:
         """Return ``layers`` with the source files of this checkout on top, if that was requested."""

@@ -1,4 +1,4 @@
-"""The package and the wheel of a later build, and the libraries that pip needs on a machine without internet access."""
+"""The packages of a later build and of the previous release, and the libraries that pip needs without the internet."""
 
 import fcntl
 import hashlib
@@ -10,7 +10,10 @@ import zipfile
 from collections.abc import Callable
 from pathlib import Path
 
+from tests import ROOT
 from tests.e2e.install.root_filesystems import CACHE_DIR
+from tests.support.lab.old_version import OLD_COMMIT
+from tools.packages.tree import RUNTIME_DIR, SITE_DIR
 from tools.version import write_version
 
 LATER_VERSION = "99.0.0"
@@ -23,12 +26,25 @@ def later_package(package: Path) -> Path:
     def build(directory: Path) -> None:
         tree = directory / "tree"
         subprocess.run(["dpkg-deb", "--raw-extract", package, tree], check=True)
-        write_version(tree / "usr/lib/hasys/lib/all", LATER_VERSION)
+        write_version(tree / SITE_DIR, LATER_VERSION)
+        (tree / RUNTIME_DIR / "version").write_text(f"{LATER_VERSION}\n")
         _set_version_field(tree / "DEBIAN/control")
         subprocess.run(["dpkg-deb", "-Znone", "--build", tree, directory / name], check=True)
         shutil.rmtree(tree)
 
     return _cached("later-package", package, build) / name
+
+
+def previous_package() -> Path:
+    """Return the .deb of the previous release, which its own tools build with Debian's Python."""
+
+    def build(directory: Path) -> None:
+        script = """git clone -q --shared "$1" source; cd source; git checkout -q "$2"
+            PYTHON=/usr/bin/python3 VENV=.venv sh tools/setup.sh; .venv/bin/python -m tools.packages deb
+            mv dist/hasys_*.deb ..; cd ..; rm -rf source"""
+        subprocess.run(["sh", "-ec", script, "build", ROOT, OLD_COMMIT], cwd=directory, check=True)
+
+    return next(_cached("previous-package", OLD_COMMIT, build).glob("*.deb"))
 
 
 def later_wheel(wheel: Path, directory: Path) -> Path:
@@ -61,9 +77,10 @@ def _set_version_field(path: Path) -> None:
     path.write_text(re.sub(r"(?m)^Version: .*", f"Version: {LATER_VERSION}", path.read_text("utf-8")), "utf-8")
 
 
-def _cached(kind: str, source: Path, build: Callable[[Path], None]) -> Path:
+def _cached(kind: str, source: Path | str, build: Callable[[Path], None]) -> Path:
     """Return the directory that ``build`` fills for ``source``. It replaces the one for any other source."""
-    key = hashlib.sha256(repr((source.name, source.stat().st_mtime)).encode()).hexdigest()[:12]
+    identity = (source.name, source.stat().st_mtime) if isinstance(source, Path) else source
+    key = hashlib.sha256(repr(identity).encode()).hexdigest()[:12]
     directory, partial = CACHE_DIR / f"{kind}-{key}", CACHE_DIR / f"{kind}-partial"
     with (CACHE_DIR / f"{kind}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

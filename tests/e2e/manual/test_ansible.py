@@ -14,6 +14,7 @@ from tests import ROOT
 from tests.e2e.manual import terminal
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import ADDRESSES, Servers
+from tools.packages.tree import SITE_DIR
 from tools.version import Version, write_version
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -60,7 +61,7 @@ def replace_with_next_version(servers: Servers, tree: Path) -> Version:
     major, minor, patch = current.release
     later = replace(current, dev=current.dev + 1) if current.dev else Version((major, minor, patch + 1), 1)
     run("dpkg-deb", "--raw-extract", str(package), str(tree), timeout=300)
-    write_version(tree / "usr/lib/hasys/lib/all", later)
+    write_version(tree / SITE_DIR, later)
     control = tree / "DEBIAN/control"
     control.write_text(re.sub(r"(?m)^Version: .*", f"Version: {later.native}", control.read_text()))
     built = tree.with_name(f"hasys_{later.native}_amd64.deb")

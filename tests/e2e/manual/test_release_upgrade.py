@@ -136,7 +136,7 @@ def test_database_serves_during_the_upgrade(servers: Servers, page: Reader, monk
 
     for name in NODES:  # The release notes advise removing what the new release no longer has.
         run(servers, name, "apt-get -y purge python3.11-minimal libpython3.11-minimal")
-        assert servers[name].run("readlink /usr/lib/hasys/bin/python").output.strip() == "/usr/bin/python3.13"
+        assert "/usr/lib/hasys/versions/" in run(servers, name, "hasys version")
     servers["n1"].run(ADAPT_SITE)
     run(servers, "n1", PROTECT_SITE.format("8.4"))
     servers.wait_redundant("site")

@@ -13,8 +13,6 @@ CAPABILITIES = {
     "base": "/bin/sh, libc.so.6(GLIBC_2.28)(64bit), libgcc_s.so.1()(64bit), libstdc++.so.6()(64bit)"
     ", libz.so.1()(64bit), util-linux",
     "nftables": "libnftables.so.1()(64bit)",
-    "python3": "python(abi) = 3.9",
-    "python3.11": "python(abi) = 3.11",
 }
 _SPEC = """\
 Name: {name}

@@ -1,7 +1,7 @@
 """Install, upgrade and remove the packages with apt and dnf, on machines that each run a group.
 
-Debian 11 stands in for the distributions that need hasys-python, and Debian 12 for those that do not. The machines form
-one cluster, because the only voter of a cluster is not restarted by an upgrade.
+Debian 11 stands in for the distributions with an old Python and an old C library. The machines form one cluster,
+because the only voter of a cluster is not restarted by an upgrade.
 """
 
 import hashlib
@@ -19,7 +19,7 @@ import pytest
 
 from hasys.lab.cluster import hasys_command
 from hasys.lab.shell import run, until
-from tests.e2e.install import doc_commands, root_filesystems
+from tests.e2e.install import root_filesystems
 from tests.e2e.install.bare_machine import BareMachine
 from tests.e2e.packages import stand_in_rpms
 from tests.support.lab.environment import lab_or_skip
@@ -65,6 +65,7 @@ USE_RED_HAT_CA_LAYOUT = (
     " && rm /etc/ssl/certs/*"
 )
 """Red Hat has one file with all CAs. SUSE, like Debian, has a directory with a link for each CA."""
+LIST_VERSIONS = "ls -d /usr/lib/hasys/versions/*"
 FIND_REMAINS = "find /etc /usr /var/lib /run -name '*hasys*' -prune -not -path '/var/lib/dpkg/*'"
 
 
@@ -74,7 +75,6 @@ class System:
 
     machine: BareMachine
     manager: str
-    needs_private_python: bool
 
     def sh(self, command: str, *, status: int = 0) -> str:
         result = self.machine.run(command, check=False)
@@ -82,9 +82,8 @@ class System:
         assert result.status == status
         return result.output
 
-    def install_command(self, directory: str, name: str) -> str:
-        pattern = f"{name}_*.deb" if self.manager == "apt-get" else f"{name}-[0-9]*.rpm"
-        return f"{self.manager} install -y ./{directory}/{pattern}"
+    def install_command(self, directory: str) -> str:
+        return f"{self.manager} install -y ./{directory}/*"
 
     def hasys_processes(self) -> set[str]:
         return set(self.machine.run("pgrep -f '[-]m hasys (store|guard|agent)'").output.split())
@@ -101,36 +100,26 @@ class System:
         return self.machine.run("pgrep -fx 'sleep 987654'").output
 
 
-@pytest.fixture(scope="module")
-def debs(packages: Sequence[Path]) -> Sequence[Path]:
-    """Return the .deb of hasys and that of hasys-python."""
-    private_python = packages[0].with_name(packages[0].name.replace("hasys_", "hasys-python_"))
-    if not private_python.exists():
-        pytest.skip("hasys-python was not built: install micromamba, then run make package-test")
-    return packages[0], private_python
-
-
 def _ensure_later_version(package: Path, manager: str) -> Path:
-    """Return the package with a higher version, and as if hasys-python had another build of Python."""
-    name, digest = package.name.partition("_")[0], hashlib.sha256(package.read_bytes()).hexdigest()[:12]
-    cache = root_filesystems.CACHE_DIR / f"later-{manager}-{name}"
+    """Return the package with a higher version."""
+    digest, cache = (
+        hashlib.sha256(package.read_bytes()).hexdigest()[:12],
+        root_filesystems.CACHE_DIR / f"later-{manager}",
+    )
     directory, tree = cache / digest, cache / "tree"
     if not any(directory.glob("*")):
         shutil.rmtree(cache, ignore_errors=True)
         directory.mkdir(parents=True)
         run("dpkg-deb", "--extract", str(package), str(tree), timeout=TIMEOUT_SECONDS)
-        if name == python.NAME:
-            (tree / python.INSTALL_DIR / "build-id").write_text("later\n")
-            shutil.rmtree(tree / "usr/share/lintian")
-        else:
-            shutil.rmtree(tree / "etc/needrestart")
-        builder = deb if manager == "apt-get" else rpm
-        builder.build(name, tree, cache, LATER, directory, compress=False)
+        shutil.rmtree(tree / "etc/needrestart")
+        builder, package_format = (deb, "deb") if manager == "apt-get" else (rpm, "rpm")
+        python.link_certificates(tree, package_format, LATER.epoch)
+        builder.build(tree, cache, LATER, directory, compress=False)
     return next(directory.iterdir())
 
 
 @pytest.fixture(scope="module")
-def life_cycles(debs: Sequence[Path]) -> Iterator[Mapping[str, Future[None]]]:
+def life_cycles(packages: Sequence[Path]) -> Iterator[Mapping[str, Future[None]]]:
     """Start the life cycle of each system, on the machines of one lab."""
     with lab_or_skip() as lab, ThreadPoolExecutor(len(SYSTEMS)) as pool:
         settings, barrier, started = lab.record.data / "shop", threading.Barrier(len(SYSTEMS)), {}
@@ -138,18 +127,18 @@ def life_cycles(debs: Sequence[Path]) -> Iterator[Mapping[str, Future[None]]]:
         run(*hasys_command(), "init", "--cluster=shop", "--profile=wan", f"--save-to={settings}", *nodes)
         for host, name in enumerate(SYSTEMS, 1):
             manager, _, suite = name.rpartition("-")
-            needed = debs if suite == "bullseye" else debs[:1]
-            rootfs = root_filesystems.ensure_rootfs(suite, needed)
-            later = [_ensure_later_version(package, manager) for package in needed]
-            current = debs if manager == "apt-get" else [*debs[0].parent.glob(f"hasys*.{platform.machine()}.rpm")]
+            rootfs = root_filesystems.ensure_rootfs(suite, packages)
+            later = [_ensure_later_version(packages[0], manager)]
+            current = (
+                packages if manager == "apt-get" else [*packages[0].parent.glob(f"hasys*.{platform.machine()}.rpm")]
+            )
             machine = BareMachine(lab, f"m{host}", host, rootfs, f"192.0.2.{10 + host}/24")
-            system = System(machine, manager, needs_private_python=suite == "bullseye")
+            system = System(machine, manager)
             started[name] = pool.submit(_run_life_cycle, system, current, later, settings, barrier)
             started[name].add_done_callback(lambda future: future.exception() and barrier.abort())
         yield started
 
 
-@pytest.mark.page("guides/install.md", "Systems without Python 3.11")
 @pytest.mark.parametrize("name", SYSTEMS)
 def test_life_cycle(life_cycles: Mapping[str, Future[None]], name: str) -> None:
     life_cycles[name].result()
@@ -169,21 +158,18 @@ def _prepare(system: System, current: Sequence[Path], later: Sequence[Path]) -> 
 
 
 def _set_up_dnf(system: System, home: Path) -> None:
-    """Install dnf and the base system. With Python 3.11, the repository also offers hasys-python."""
+    """Install dnf and the base system."""
     repository = home / "repository"
     repository.mkdir()
     for name in stand_in_rpms.CAPABILITIES:
-        if name != "python3.11" or not system.needs_private_python:
-            stand_in_rpms.write(name, repository)
-    if not system.needs_private_python:
-        shutil.copy(next(home.glob("current/hasys-python-*")), repository)
+        stand_in_rpms.write(name, repository)
     subprocess.run(["createrepo_c", "--quiet", "--no-database", repository], check=True)
     system.machine.run("apt-get install -y -qq --no-install-recommends dnf")
     system.machine.run(
         "mkdir -p /etc/yum.repos.d /etc/dnf/vars; echo 9 >/etc/dnf/vars/releasever;"
         r" printf '[local]\nname=local\nbaseurl=file:///root/repository\ngpgcheck=0\n' >/etc/yum.repos.d/local.repo"
     )
-    system.machine.run("dnf install -y base python3")
+    system.machine.run("dnf install -y base")
 
 
 def _run_life_cycle(
@@ -201,11 +187,12 @@ def _run_life_cycle(
     application = system.wait_for_application()
     barrier.wait()
 
-    for name in ("hasys-python", "hasys") if system.needs_private_python else ("hasys",):
-        before = system.hasys_processes()
-        assert system.sh(system.install_command("later", name)).count("store restarted") == 1
-        assert not system.hasys_processes() & before
-        assert system.wait_for_application() == application, system.sh("journalctl -q -o short-precise -u 'hasys*'")
+    before, directory = system.hasys_processes(), system.sh(LIST_VERSIONS).strip()
+    assert system.sh(system.install_command("later")).count("store restarted") == 1
+    assert not system.hasys_processes() & before
+    assert system.wait_for_application() == application, system.sh("journalctl -q -o short-precise -u 'hasys*'")
+    is_used = not system.machine.run(f"pgrep -f '^{directory}/'", check=False).status
+    assert is_used or directory not in system.sh(f"systemctl start hasys-prune && {LIST_VERSIONS}").split()
 
     _refuse_removal(system, application)
     barrier.wait()
@@ -213,28 +200,19 @@ def _run_life_cycle(
 
 
 def _install(system: System) -> None:
-    command = system.install_command("current", "hasys")
-    if system.needs_private_python:
-        assert "hasys-python" in system.sh(command, status=100 if system.manager == "apt-get" else 1)
-        command += " ./current/hasys-python-*.rpm"
-    if system.manager == "apt-get":
-        (documented,) = doc_commands.read_commands("docs/guides/install.md", "Systems without Python 3.11")
-        command = f"cd current && {documented.text}"
-    system.sh(command)
+    system.sh(system.install_command("current"))
     system.machine.run(TRUST_COMPANY_CA)
-    base = "/usr/lib/hasys-python" if system.needs_private_python else "/usr"
-    assert system.sh(f"{PYTHON} -I check.py").split() == ["/usr/lib/hasys", base]
-    if system.needs_private_python and system.manager == "dnf":
+    assert system.sh(f"{PYTHON} -I check.py").split() == system.sh(LIST_VERSIONS).split() * 2
+    if system.manager == "dnf":
         system.machine.run(USE_RED_HAT_CA_LAYOUT)
         system.sh(f"{PYTHON} -I check.py")
-    system.sh("test -e /usr/lib/hasys-python", status=0 if system.needs_private_python else 1)
-    if system.manager == "apt-get":
-        assert not system.sh("dpkg --verify hasys hasys-python")
+    else:
+        assert not system.sh("dpkg --verify hasys")
 
 
 def _refuse_removal(system: System, application: str) -> None:
-    """Check that a member keeps its program and its Python if the package cannot stop it."""
-    module = "/usr/lib/hasys/lib/all/hasys/cli/renew.py"
+    """Check that a member keeps its program if the package cannot stop it."""
+    module = system.sh(f"{PYTHON} -I -c 'import hasys.cli.commands.renew as m; print(m.__file__)'").strip()
     system.sh(f"mv {module} .")
     before = system.hasys_processes()
     if system.manager == "apt-get":
