@@ -1,4 +1,1 @@
-"""Former name of :mod:`hasys.features.backups.restic`.
-
-It contains only names that must keep working.
-"""
+"""Only for processes of 0.6.0. See :data:`hasys.model.previous_release.STARTED_MODULES`."""

@@ -1,6 +1,6 @@
-"""Run :mod:`hasys.features.backups.restic` under the name by which every version starts it."""
+"""Only for processes of 0.6.0. See :data:`hasys.model.previous_release.STARTED_MODULES`."""
 
-import runpy
+from hasys.model.previous_release import run_started_module
 
 if __name__ == "__main__":
-    runpy.run_module("hasys.features.backups.restic", run_name="__main__", alter_sys=True)
+    run_started_module("hasys.backup")

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.adoption import units
+from hasys.features.migration.adoption import units
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.systemd_unit import start_blocker
 from hasys.util import systemd

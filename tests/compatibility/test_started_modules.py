@@ -5,12 +5,16 @@ scripts of the old version do the same.
 """
 
 import importlib
+import importlib.util
+import runpy
 import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
+
+from hasys.model.previous_release import STARTED_MODULES
 
 
 def run_python_module(*argv: str, pass_fds: Sequence[int] = ()) -> subprocess.CompletedProcess[str]:
@@ -30,10 +34,9 @@ def module_output(*argv: str) -> str:
         ("hasys.directories", "--run-dir --group --spare"),
         ("hasys.directories.clone", "request"),
         ("hasys.resources.application.quiesce_process", "request"),
+        ("hasys.features.drills.sandbox", "clone play inside remove"),
         ("hasys.drill", "clone play inside remove --cgroup --folder --node --groups --last --systemd"),
         ("hasys.guard.unmount", "device point --number --seq --opened --kill"),
-        ("hasys.cli.tell", "inventory monitor log"),
-        ("hasys.cli.tell log", "--follow"),
         ("hasys.node.diagnostics_helper", "inventory monitor log"),
         ("hasys.node.diagnostics_helper log", "--follow"),
         ("hasys.reconciler.replicas.stand_in", "config groups"),
@@ -53,24 +56,23 @@ def test_module_starts_and_accepts_its_arguments(command: str, accepted: str) ->
     assert [argument for argument in accepted.split() if argument not in usage] == []
 
 
-@pytest.mark.parametrize("name", ["hasys.postgresql.certificate", "hasys.resources.postgresql.certificate"])
-def test_certificate_module_prints_key_and_certificate(name: str) -> None:
-    output = module_output(name)
+def test_certificate_module_prints_key_and_certificate() -> None:
+    output = module_output("hasys.resources.postgresql.certificate")
     assert "BEGIN PRIVATE KEY" in output
     assert "BEGIN CERTIFICATE" in output
 
 
-@pytest.mark.parametrize("name", ["hasys.disks.size", "hasys.linux.disks.rescan"])
-def test_rescan_module_prints_size_and_reports_no_change(name: str, tmp_path: Path) -> None:
-    result = run_python_module(name, str(tmp_path / "missing-device"))
+def test_rescan_module_prints_size_and_reports_no_change(tmp_path: Path) -> None:
+    result = run_python_module("hasys.linux.disks.rescan", str(tmp_path / "missing-device"))
     assert (result.returncode, result.stdout, result.stderr) == (1, "0\n", "")
 
 
-@pytest.mark.parametrize("name", ["hasys.cli.door", "hasys.node.join_server"])
-def test_join_server_module_starts_and_logs_missing_cluster_directory(name: str, tmp_path: Path) -> None:
+def test_join_server_module_starts_and_logs_missing_cluster_directory(tmp_path: Path) -> None:
     cluster_dir = tmp_path / "missing-cluster"
     with (tmp_path / "lock").open("w") as lock:
-        result = run_python_module(name, str(cluster_dir), str(lock.fileno()), pass_fds=[lock.fileno()])
+        result = run_python_module(
+            "hasys.node.join_server", str(cluster_dir), str(lock.fileno()), pass_fds=[lock.fileno()]
+        )
     assert result.returncode == 0, result.stderr
     assert str(cluster_dir) in result.stderr
 
@@ -86,3 +88,14 @@ def test_join_server_module_starts_and_logs_missing_cluster_directory(name: str,
 )
 def test_entry_point_can_be_imported(module: str, function: str) -> None:
     assert callable(getattr(importlib.import_module(module), function))
+
+
+@pytest.mark.parametrize(("former", "current"), STARTED_MODULES.items())
+def test_module_that_the_previous_release_starts_runs_its_successor(
+    former: str, current: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_module, started = runpy.run_module, list[str]()
+    monkeypatch.setattr(runpy, "run_module", lambda name, **_: started.append(name))
+    run_module(former, run_name="__main__")
+    assert started == [current]
+    assert importlib.util.find_spec(current) is not None

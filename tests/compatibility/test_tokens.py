@@ -18,6 +18,8 @@ from hasys.cli.lazy_group import _exit
 from hasys.comparison.job_inventory import group_of_placeholder
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
 from hasys.directories.storage.file_access_by_id import DISK_ERROR_PREFIX
+from hasys.features.protect.steps.services.generated.unit_files import HEADER
+from hasys.features.protect.workflow import proof
 from hasys.guard import restored_ruleset_detection
 from hasys.guard.watchdog import WatchdogManager
 from hasys.lease.wire import DISK_FAILURE_PREFIX, GuardHealth
@@ -34,7 +36,6 @@ from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFaul
 from hasys.model.operation_requests import COMMAND_FILE_REASON
 from hasys.model.preparation import CRON_PLACEHOLDER
 from hasys.node.installation import unit_files
-from hasys.node.protection.generated.unit_files import HEADER
 from hasys.node.supervision.shutdown_drain import DRAIN_REASON
 from hasys.placement.decision import Event
 from hasys.placement.operations import DRILL_COMMAND_PREFIX
@@ -47,7 +48,6 @@ from hasys.resources.scheduled_jobs.driver import GATE_MODULE
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import render_drop_in
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import restore
-from hasys.workflows.protection import proof
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ def find_processes(machine: Machine, text: str) -> list[int]:
 
 
 def suspend_restore(machine: Machine) -> list[int]:
-    for pid in (helpers := find_processes(machine, "hasys.restore")):
+    for pid in (helpers := find_processes(machine, "hasys.features.backups.restore")):
         os.kill(pid, signal.SIGSTOP)
     return helpers
 

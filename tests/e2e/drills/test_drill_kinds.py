@@ -151,7 +151,7 @@ def test_drill_includes_required_database_group(shop: ShopCluster) -> None:
 
 
 @pytest.mark.deep
-@pytest.mark.parametrize("victim", ["hasys.drill", "agent"])
+@pytest.mark.parametrize("victim", ["hasys.features.drills.sandbox", "agent"])
 def test_killed_drill_with_private_systemd_leaves_nothing_behind(shop: ShopCluster, victim: str) -> None:
     _, standby = shop.settle()
     before, machine = shop.leftovers(standby), shop.cluster.machine(standby)

@@ -127,7 +127,7 @@ class ShopCluster:
         """Return everything that a drill could leave behind on the node."""
         machine = self.cluster.machine(node)
         return {
-            "processes": machine.processes("hasys.drill") + drill_pids(machine.cgroup),
+            "processes": machine.processes("hasys.features.drills.sandbox") + drill_pids(machine.cgroup),
             "mounts": [line for line in machine.run("cat", "/proc/mounts").splitlines() if "drill" in line],
             "cgroups": find_directories(machine.cgroup, "drill"),
             "clones": find_directories(replica_path(machine), "drill"),
@@ -227,7 +227,11 @@ def drill_process_names(cgroup_root: Path) -> list[str]:
 @pytest.mark.deep
 @pytest.mark.parametrize(
     ("victim", "cause_code"),
-    [("hasys.drill", "agent.drill_killed"), ("agent", "agent.drill_agent_exited"), ("", "placement.drill_interrupted")],
+    [
+        ("hasys.features.drills.sandbox", "agent.drill_killed"),
+        ("agent", "agent.drill_agent_exited"),
+        ("", "placement.drill_interrupted"),
+    ],
     ids=["drill killed", "agent killed", "power loss"],
 )
 def test_killed_drill_leaves_nothing_behind_and_proves_nothing(shop: ShopCluster, victim: str, cause_code: str) -> None:

@@ -51,7 +51,7 @@ async def roll_forward(
     snapshots = await repository.snapshots(snapshot.group) if time is not None else []
     later = [other for other in snapshots if other.time > snapshot.time and other.owner == snapshot.owner]
     request = Request(dict(trees), snapshot.time, time, tuple(other.time for other in later), live_until)
-    argv = [sys.executable, "-P", "-m", "hasys.drill.mariadb", *([str(cgroup)] if cgroup else [])]
+    argv = [sys.executable, "-P", "-m", "hasys.features.backups.mariadb", *([str(cgroup)] if cgroup else [])]
     notes, failure = [], ""
     async with await anyio.open_process(argv, stderr=None, cwd="/") as process:  # noqa: TID251  # It asks questions.
         assert process.stdin is not None

@@ -300,7 +300,7 @@ class Repository:
 async def run_helper(job: ResticJob | SurveyJob, key: str, cgroup: Path | None) -> Result:
     """Run the helper process. While an earlier one with the same key hangs in the kernel, no other one starts."""
     request = dataclass_json.encode(jobs.Request(job, os.getpid(), str(cgroup or "")))
-    argv = (sys.executable, "-P", "-m", "hasys.backup")
+    argv = (sys.executable, "-P", "-m", "hasys.features.backups.restic")
     try:
         return await async_commands.run(
             argv, timeout=NO_TIMEOUT, check=False, stdin=request, cwd="/", new_session=True, key=(argv, key)

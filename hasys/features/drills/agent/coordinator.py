@@ -535,7 +535,7 @@ class DrillCoordinator:
             sys.executable,
             "-P",
             "-m",
-            "hasys.drill",
+            "hasys.features.drills.sandbox",
             action,
             *directories,
             *locations,

@@ -33,7 +33,7 @@ from hasys.model.errors import HasysError
 
 def main() -> int:
     """Run the command. Exit status 1 means that it failed, and one line of output says why."""
-    parser = argparse.ArgumentParser(prog="hasys.drill")
+    parser = argparse.ArgumentParser(prog="hasys.features.drills.sandbox")
     parser.add_argument("do", choices=("clone", "stage", "play", "inside", "remove"))
     for option in ("--cgroup", "--folder", "--node", "--groups", "--last"):
         parser.add_argument(option, default="")
@@ -122,7 +122,18 @@ def _exec_steps(args: argparse.Namespace, objects_fd: int) -> NoReturn:
                 path=sys.executable,
             )
         )
-    argv = (sys.executable, "-P", "-m", "hasys.drill", "inside", "--node", args.node, "--groups", args.groups, *flags)
+    argv = (
+        sys.executable,
+        "-P",
+        "-m",
+        "hasys.features.drills.sandbox",
+        "inside",
+        "--node",
+        args.node,
+        "--groups",
+        args.groups,
+        *flags,
+    )
     os.execv(sys.executable, argv)  # noqa: S606  # Our own interpreter.
 
 

@@ -53,7 +53,9 @@ def play(cgroup: Cgroup, directory: Path, objects: Sequence[pb.Object], *flags: 
     content = api_pb2.ListResponse(objects=objects).SerializeToString()
     args = ("play", *flags, "--node", "n1", "--groups", "web", "--cgroup", str(cgroup.path), "--folder", str(directory))
     with subprocess.Popen(
-        [sys.executable, "-P", "-m", "hasys.drill", *args], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        [sys.executable, "-P", "-m", "hasys.features.drills.sandbox", *args],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
     ) as process:
         assert process.stdin is not None
         assert process.stdout is not None

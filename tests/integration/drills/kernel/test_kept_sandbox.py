@@ -38,7 +38,7 @@ def kept_sandbox(run_dir: Path, *options: str) -> Iterator[subprocess.Popen[byte
         sys.executable,
         "-P",
         "-m",
-        "hasys.drill",
+        "hasys.features.drills.sandbox",
         "play",
         str(data),
     ]

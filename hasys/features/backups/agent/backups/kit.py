@@ -10,7 +10,7 @@ from hasys.reconciler.components import Components
 from hasys.util import async_commands, dataclass_json
 from hasys.util.commands import NO_TIMEOUT
 
-_MODULE = "hasys.node.kit.capture"
+_MODULE = "hasys.features.backups.steps.kit.capture"
 
 
 async def update_kit(agent: Components, group: str, metadata: Path) -> Sequence[str]:

@@ -17,7 +17,7 @@ from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-COMMAND = (sys.executable, "-P", "-m", "hasys.node.backup_setup.fetch")
+COMMAND = (sys.executable, "-P", "-m", "hasys.features.backups.steps.setup.fetch")
 CHECK_SECONDS, MAX_RETRY_SECONDS, TIMEOUT_SECONDS = 2.0, 60.0, 120.0
 
 

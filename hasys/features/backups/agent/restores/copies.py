@@ -50,7 +50,7 @@ class Copies:
         """Run a method of :class:`Workspace` in the helper process. All arguments are positional."""
         arguments = tuple(dataclass_json.encode(value).decode() for value in args)
         request = dataclass_json.encode(Call(self._layout, method.__name__, arguments, os.getpid()))
-        argv = (sys.executable, "-P", "-m", "hasys.restore", self._layout.group)
+        argv = (sys.executable, "-P", "-m", "hasys.features.backups.restore", self._layout.group)
         try:
             result = await async_commands.run(argv, timeout=UNTIL_STALLED, stdin=request, cwd="/")
         finally:

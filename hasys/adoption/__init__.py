@@ -1,4 +1,0 @@
-"""Former name of :mod:`hasys.features.migration.adoption`.
-
-It contains only names that must keep working.
-"""

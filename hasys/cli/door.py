@@ -1,9 +1,0 @@
-"""Former name of :mod:`hasys.node.join_server`.
-
-Processes of earlier versions start it by this name after the package was upgraded.
-"""
-
-import runpy
-
-if __name__ == "__main__":
-    runpy.run_module("hasys.node.join_server", run_name="__main__", alter_sys=True)
