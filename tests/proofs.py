@@ -5,8 +5,8 @@ Usage::
     python -m tests.proofs               list the tests of each id
     python -m tests.proofs S1a row-4     run the tests for these ids; pytest options follow "--"
 
-An id is a guarantee in docs/concepts/guarantees.md (S1a), a feature in docs/development/features.md (A14), or a row in
-docs/development/matrix.md (row-4, arbiter-3). A scenario lists its ids in a comment: ``# Proves: A14, row-4``.
+An id is a guarantee in docs/concepts/guarantees.md (S1a), or a feature (A14) or a row of the failover matrix (row-4,
+arbiter-3) in tests/claims.toml. A scenario lists its ids in a comment: ``# Proves: A14, row-4``.
 """
 
 import ast

@@ -177,3 +177,11 @@ def test_browser_tests_and_exclusive_tests_run_one_at_a_time() -> None:
 def test_arguments_of_the_browser_suite_reach_only_pytest() -> None:
     commands = [line for line in dry_run("browser", "ARGS=--lf").splitlines() if "--lf" in line]
     assert [Path(command.split()[0]).name for command in commands] == ["pytest"]
+
+
+def test_every_cluster_directory_of_the_lab_uses_the_lab_fixtures() -> None:
+    """Without them, nothing would check that a disk or program never has two holders."""
+    (lab,) = pytest_runs("lab")
+    conftests = [ROOT / path / "conftest.py" for path in lab.paths if path.startswith("tests/e2e/")]
+    assert len(conftests) > 10
+    assert [path for path in conftests if not path.exists() or "lab.fixtures import" not in path.read_text()] == []

@@ -4,13 +4,14 @@ import sys
 
 import pytest
 
-from tests.e2e.matrix.table import matrix_rows
+from tests.claims import claims_of
+from tests.proofs import proofs
 
 
 def select_tests() -> list[str]:
     """Return the pytest arguments that select each test once. Tests in VMs are left to ``make vm-test``."""
-    proofs = (proof for row in matrix_rows() for proof in row.tests if not proof.file.startswith("tests/e2e/vm/"))
-    return list(dict.fromkeys(proof.node_id() for proof in proofs))
+    tests = (test for id in claims_of("matrix") for test in proofs()[id] if not test.file.startswith("tests/e2e/vm/"))
+    return list(dict.fromkeys(test.node_id() for test in tests))
 
 
 if __name__ == "__main__":
