@@ -18,7 +18,7 @@ DIRECTORY = MAP_PATH.parent
 
 def _open_coverage(*, data_suffix: bool) -> Coverage:
     coverage = Coverage(DIRECTORY / "data", data_suffix, config_file=False, include=[str(ROOT / "hasys/*")])
-    coverage.set_option("run:core", "ctrace")  # The default of later Pythons has no contexts.
+    coverage.set_option("run:core", "ctrace")  # The default core has no contexts.
     coverage.set_option("run:disable_warnings", ["no-data-collected"])
     return coverage
 

@@ -20,7 +20,7 @@ _WATCH_OPTION = re.compile(r"--watch|-[^-]*w")
 def reduce_import_cost(arguments: Sequence[str]) -> None:
     """Prepare the interpreter for the command with these arguments."""
     _defer_garbage_collection()
-    if sys.version_info >= (3, 15) and is_single_status(arguments):
+    if hasattr(sys, "set_lazy_imports") and is_single_status(arguments):  # The tests under Wine have only Python 3.14.
         sys.set_lazy_imports_filter(_may_import_lazily)
         sys.set_lazy_imports("all")
 

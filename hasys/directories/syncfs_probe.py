@@ -26,7 +26,7 @@ def main() -> int:
     options = b"fd=%d,rootmode=40000,user_id=%d,group_id=%d" % (device, os.getuid(), os.getgid())
     _check(_libc.unshare(_CLONE_NEWNS))
     _check(_libc.mount(None, _MOUNT_POINT, None, ctypes.c_ulong(_PRIVATE), None))
-    # The mount comes second. From Python 3.12 on, a fork reads /proc, and the server would wait for itself.
+    # The mount comes second. Python's fork reads /proc, and the server would wait for itself.
     mounted, announcement = os.pipe()
     if (client := os.fork()) == 0:
         os.close(device)

@@ -49,9 +49,8 @@ class ForkLog:
     def _find_forks(self, pid: int) -> Iterator[tuple[int, int]]:
         needle = struct.pack("=I", pid)
         for buffer in self._buffers:
-            # In early releases of Python 3.11, a search reads one byte past its end, which crashes the process.
-            position, end = mmap.PAGESIZE, len(buffer) - 1
-            while (position := buffer.find(needle, position + 1, end)) >= 0:
+            position = mmap.PAGESIZE
+            while (position := buffer.find(needle, position + 1)) >= 0:
                 if position % _RECORD.size == _PID_OFFSET:
                     kind, _, parent, thread, time = _RECORD.unpack_from(buffer, position - _PID_OFFSET)
                     if kind == _RECORD_FORK and thread == pid:

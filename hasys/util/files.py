@@ -125,7 +125,7 @@ def read_end(path: Path, max_bytes: int) -> bytes:
 
 
 def path_exists(path: Path) -> bool:
-    """Like ``Path.exists`` before Python 3.14, raise ``OSError`` if the disk cannot tell, as after an I/O error.
+    """Unlike ``Path.exists``, raise ``OSError`` if the disk cannot tell, as after an I/O error.
 
     Code that manages data must not take that for a missing file, and then replace or skip it.
     """

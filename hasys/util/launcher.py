@@ -1,7 +1,7 @@
 """Start a user's program through a system program, so that its mount cannot hold up this process.
 
-``subprocess`` waits until the kernel has loaded the program. Before Python 3.11.5 it keeps the interpreter lock
-meanwhile, so a mount that hangs stops the event loop even from another thread.
+``subprocess`` waits until the kernel has loaded the program. If its mount hangs, no timeout applies, and an event
+loop that starts the program stops.
 """
 
 import os
@@ -17,7 +17,7 @@ _HEADER_BYTES = 256
 
 
 def command_for(program: str | os.PathLike[str]) -> list[str]:
-    """Return the command that executes ``program``. The call may block on its mount, but without the lock.
+    """Return the command that executes ``program``. The call may block on its mount.
 
     A program that cannot be loaded gets no launcher, so that its start fails with the kernel's error. The launcher
     would pass a file of an unknown format to sh, for which an empty fence agent succeeds.

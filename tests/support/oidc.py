@@ -38,7 +38,5 @@ def _patch_mock(patch: pytest.MonkeyPatch) -> None:
 
     for name in ("redirect_uri", "data"):
         patch.setattr(OAuth2Request, name, property(attrgetter(f"payload.{name}")), raising=False)
-    if "get_jwt_config" not in vars(OpenIDCode):  # Only Python 3.11 needs the older mock that has it.
-        return
     patch.setattr(OpenIDCode, "get_client_claims", lambda grant, _: {"iss": grant.get_jwt_config(grant)["iss"]})
     patch.setattr(OpenIDCode, "resolve_client_private_key", lambda grant, _: grant.get_jwt_config(grant)["key"])

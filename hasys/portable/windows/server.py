@@ -35,16 +35,11 @@ def _exit_after_resume() -> NoReturn:
 
 
 class LeaseEventLoop(asyncio.SelectorEventLoop):
-    """An event loop whose clock is the performance counter.
-
-    Before Python 3.13, ``time.monotonic`` advances in steps of 15.6 ms, which can exceed the safety margin of a lease.
-    """
+    """An event loop that ends the process if the machine was suspended."""
 
     def __init__(self) -> None:
-        self._clock = SuspendAwareClock(time.perf_counter, seconds_since_boot, _seconds_awake, _exit_after_resume)
+        self._clock = SuspendAwareClock(time.monotonic, seconds_since_boot, _seconds_awake, _exit_after_resume)
         super().__init__()
-        # asyncio runs a timer early by up to this value.
-        self._clock_resolution = time.get_clock_info("perf_counter").resolution
 
     def time(self) -> float:
         return self._clock.now()

@@ -202,4 +202,4 @@ def test_status_collects_no_garbage_and_loads_only_what_it_uses(hasys: Run, cont
     collections, *modules = result.stderr.split()
     assert int(collections) <= 1  # One may fall into the imports that come before the setting.
     assert "hasys.cli.output.status_overview" in modules
-    assert ("hasys.api.schema.kinds" in modules) == (sys.version_info < (3, 15))
+    assert "hasys.api.schema.kinds" not in modules

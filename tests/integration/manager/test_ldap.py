@@ -148,12 +148,7 @@ async def test_password_is_sent_to_remote_server_only_after_starttls(
         await configure_sso(tmp_path, plain, None).authenticate("kim", "horse battery")
 
 
-async def test_server_is_verified_by_ip_address_on_every_python_version(
-    server: tuple[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    from ldap3.utils import tls_backport  # Importing ldap3 warns, and only a running test ignores that.
-
-    monkeypatch.setattr("ldap3.core.tls.match_hostname", tls_backport.match_hostname)  # as in Python 3.12 and later
+async def test_server_is_verified_by_ip_address(server: tuple[str, Path], tmp_path: Path) -> None:
     assert await configure_sso(tmp_path, *server).authenticate("kim", "horse battery") == ExternalIdentity(
         "kim", ("operators",)
     )

@@ -201,7 +201,7 @@ async def test_administrators_are_warned_when_group_claim_is_unusable(
 async def test_provider_with_private_ca_is_reached_when_host_trusts_it(
     login_service: Door, sso_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The certificate has no key identifiers, which Python 3.13 and later require by default."""
+    """The certificate has no key identifiers, which Python requires by default."""
     files = certs.issue(certs.make_ca(), tmp_path / "tls", "provider", ips=("127.0.0.1",))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.certificate, files.key)

@@ -64,7 +64,7 @@ def run(args: argparse.Namespace) -> int:
     start = time.monotonic()
     jobs = generate_jobs(args, start + args.minutes * 60)
     total, completed, failed = HistoryStats(), 0, 0
-    # From Python 3.14 on, the default workers start afresh, and do not find the functions of a package's __main__.
+    # The default workers start afresh, and do not find the functions of a package's __main__.
     with ProcessPoolExecutor(args.jobs, multiprocessing.get_context("fork")) as pool:
         for seed, stats, error in _outcomes(pool, jobs, args.jobs):
             completed += 1

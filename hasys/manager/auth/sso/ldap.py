@@ -35,7 +35,7 @@ _ACCOUNT_ERRORS = {
 
 
 class _VerifiedTls(Tls):  # type: ignore[misc]  # ldap3 has no type annotations
-    """Lets ``ssl`` verify the server's name. From Python 3.12 on, the check in ldap3 rejects every IP address."""
+    """Lets ``ssl`` verify the server's name. The check in ldap3 rejects every IP address."""
 
     def wrap_socket(self, connection: Any, do_handshake: bool = False) -> None:
         context = create_verifying_context(self.ca_certs_file)

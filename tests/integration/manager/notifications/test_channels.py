@@ -290,7 +290,7 @@ async def test_apprise_service_with_private_ca_needs_trust_from_contact_or_host(
 
 @pytest.mark.parametrize("channel", ["mail", "apprise"])
 async def test_certificate_without_key_identifiers_is_accepted(channel: str, tmp_path: Path) -> None:
-    """Older corporate CAs issue such certificates. Python 3.13 and later reject them by default."""
+    """Older corporate CAs issue such certificates. Python rejects them by default."""
     files = certs.issue(certs.make_ca(), tmp_path / "tls", "server", ips=(LOOPBACK,))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.certificate, files.key)
