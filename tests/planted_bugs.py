@@ -98,6 +98,26 @@ PAST_FAULTS = {
             "unit/placement/test_directory_replica_eligibility.py",
         ),
     ),
+    "reverted-directory-passes-for-crashed": Fault(
+        "0.7.0",
+        "After a blackout, a reverted directory replica won while it was starting, or if no checkpoint had followed.",
+        Bug(
+            "placement/directory_replica_eligibility.py",
+            "return {*reverted, *(node",
+            "return {*(node",
+            "unit/placement/test_directory_replica_eligibility.py",
+        ),
+    ),
+    "reverted-directory-resyncs-silently": Fault(
+        "0.7.0",
+        "A reverted directory replica that had started alone replaced the newer writes, and the status said in sync.",
+        Bug(
+            "directories/protocol/receiver_session.py",
+            "and is_reverted(counter.count, own.count)",
+            "and False",
+            "sim/test_directories_reverts.py",
+        ),
+    ),
     "redis-protected-without-journal": Fault(
         "0.7.0",
         "A failover lost all writes since the last snapshot of a Redis that 'hasys protect' had only warned about.",

@@ -217,7 +217,15 @@ def _directory_report(status: pb.CopyStatus) -> model.DirectoryReplica:
     lagging = frozenset(node for node in remote if lag.get(node, 0) > MAX_LAG_SECONDS)
     replica, is_writing = status.directory, status.state == "Writing"
     return model.DirectoryReplica(
-        replica.life, metadata, replica.files, is_writing, remote, lagging, replica.shutdown_boot_id, replica.checkpoint
+        replica.life,
+        metadata,
+        replica.files,
+        is_writing,
+        remote,
+        lagging,
+        replica.shutdown_boot_id,
+        replica.checkpoint,
+        dict(replica.counts),
     )
 
 

@@ -282,7 +282,9 @@ class State:
     is_path_missing: bool = field(default=False, metadata={"omit_empty": True})
     """Whether it has failed because one of the directories does not exist."""
     checkpoint: str = field(default="", metadata={"omit_empty": True})
-    """For a secondary replica, the hexadecimal ``max_id`` of the newest checkpoint when the worker opened it."""
+    """The hexadecimal ``max_id`` of the newest checkpoint when the worker opened the replica."""
+    counts: Mapping[str, int] = field(default_factory=dict, metadata={"omit_empty": True})
+    """The counts of the progress counters at that time, by the node of the other replica."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -231,6 +231,8 @@ class DirectoryReplica:
     """The last boot that the node ended with a shutdown without a majority."""
     checkpoint: str = ""
     """The newest checkpoint when the worker started, or "" if that is unknown. Later checkpoints sort higher."""
+    counts: Mapping[str, int] = field(default_factory=dict)
+    """The counts of the progress counters at that time, by the node of the other replica."""
 
 
 @value_class

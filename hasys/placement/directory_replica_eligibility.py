@@ -22,6 +22,7 @@ from hasys.model.in_sync_set import (
     resolve_divergence,
 )
 from hasys.model.placement_records import Phase
+from hasys.model.progress_counters import describe_revert, find_reverted
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import (
     condition_of,
@@ -167,6 +168,9 @@ def explain_missing_writes(node: str, group: Group, view: ClusterView) -> str:
         return msg("placement.directory_replica_unreported", "its directory replica has not been reported yet")
     if not incarnation:
         return msg("placement.directory_replica_unusable", "its directory replica is unusable")
+    reverted = _find_reverted_members(group, current_incarnations(group, view))
+    if incarnation != record.members[node] and node in reverted:
+        return describe_revert(node, reverted[node])
     if incarnation != record.members[node] and view.now < _final_writes_deadline(group, view):
         return msg(
             "placement.final_writes_awaited",
@@ -501,18 +505,34 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
         builder.add_group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
 
 
-def _find_outdated_members(group: Group, incarnations: Mapping[str, str]) -> set[str]:
-    """Return the rebooted members of the in-sync set that lack the newest checkpoint of another reachable one.
+def _find_reverted_members(group: Group, incarnations: Mapping[str, str]) -> dict[str, str]:
+    """Map each member that is proven to be reverted to a newer replica, which need not be usable or a member.
 
-    Their disks may have been reverted to a snapshot, which the record cannot show. If they have merely lost power
-    during that checkpoint, the other member has every synced write too.
+    A replica that has served without the newer one since has writes of its own. A user chooses when the two meet.
     """
+    record, replicas = group.record.directories, group.directory_replicas
+    reverted = find_reverted({node: replicas[node].counts for node in incarnations})
+    return {
+        node: newer
+        for node, newer in reverted.items()
+        if node in record.members
+        and newer in (replicas[node].metadata or ReplicaMetadata(copies=record)).copies.members
+    }
+
+
+def _find_outdated_members(group: Group, incarnations: Mapping[str, str]) -> set[str]:
+    """Return the rebooted members of the in-sync set whose disks may have been reverted, which the record cannot show.
+
+    Two members that share no progress counter are compared by their checkpoints. If one has merely lost power during a
+    checkpoint, the other has every synced write too.
+    """
+    reverted = _find_reverted_members(group, incarnations)
     checkpoints = {
         node: checkpoint
-        for node in group.record.directories.members
+        for node in group.record.directories.members.keys() - reverted
         if incarnations.get(node) and (checkpoint := group.directory_replicas[node].checkpoint)
     }
-    return {node for node, checkpoint in checkpoints.items() if checkpoint < max(checkpoints.values())}
+    return {*reverted, *(node for node, checkpoint in checkpoints.items() if checkpoint < max(checkpoints.values()))}
 
 
 def _permit_last_primary(

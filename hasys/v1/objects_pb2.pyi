@@ -4000,6 +4000,26 @@ class DirectoryCopy(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class CountsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     LIFE_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
     FILES_FIELD_NUMBER: _builtins.int
@@ -4009,6 +4029,7 @@ class DirectoryCopy(_message.Message):
     SHUTDOWN_BOOT_ID_FIELD_NUMBER: _builtins.int
     PATH_MISSING_FIELD_NUMBER: _builtins.int
     CHECKPOINT_FIELD_NUMBER: _builtins.int
+    COUNTS_FIELD_NUMBER: _builtins.int
     life: _builtins.str
     """The incarnation of the replica. Empty if the replica is unusable."""
     files: _builtins.bool
@@ -4020,7 +4041,7 @@ class DirectoryCopy(_message.Message):
     path_missing: _builtins.bool
     """The replica is broken because one of its directories does not exist."""
     checkpoint: _builtins.str
-    """The newest checkpoint that a secondary replica had when its worker started. Later ones sort higher. From cluster level 36."""
+    """The newest checkpoint that the replica had when its worker started. Later ones sort higher. From cluster level 36."""
     @_builtins.property
     def notes(self) -> Global___CopyNotes:
         """The replica metadata. Absent if there is no replica yet."""
@@ -4032,6 +4053,10 @@ class DirectoryCopy(_message.Message):
     @_builtins.property
     def owners(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """The name on that node of each owner ("user 112") of files in the directories."""
+
+    @_builtins.property
+    def counts(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The counts of its progress counters at that time, by the node of the other replica. From cluster level 36."""
 
     def __init__(
         self,
@@ -4045,10 +4070,11 @@ class DirectoryCopy(_message.Message):
         shutdown_boot_id: _builtins.str = ...,
         path_missing: _builtins.bool = ...,
         checkpoint: _builtins.str = ...,
+        counts: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["notes", b"notes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "files", b"files", "life", b"life", "listed", b"listed", "notes", b"notes", "others", b"others", "owners", b"owners", "path_missing", b"path_missing", "shutdown_boot_id", b"shutdown_boot_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "counts", b"counts", "files", b"files", "life", b"life", "listed", b"listed", "notes", b"notes", "others", b"others", "owners", b"owners", "path_missing", b"path_missing", "shutdown_boot_id", b"shutdown_boot_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 from enum import IntEnum
+from math import inf
 from typing import TYPE_CHECKING
 
 from hasys.directories.protocol import provisional_records
@@ -137,6 +138,11 @@ class Peer:
     async_sender: AsyncSender | None = None
     """The sender for an asynchronous replica. No write ever waits for such a replica."""
     stalls: StallMeter = field(default_factory=StallMeter)
+    is_count_requested: bool = False
+    stored_count: int | None = None
+    """The count of the progress counter on the replica's disk, or None while its reply is due."""
+    last_counted: tuple[int, float] = (-1, -inf)
+    """The sequence number and the time at which that counter last advanced."""
 
     @property
     def needed(self) -> bool:

@@ -5,7 +5,7 @@ operation fails, the callback is not invoked. The implementation calls :meth:`Pr
 :meth:`Receiver.on_failed` instead, because the failure ends the incarnation of the replica.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
@@ -50,11 +50,27 @@ class IntentRecord:
     """The name of the object when the record was written, which saves a search. Empty if it is unknown."""
 
 
+@dataclass(frozen=True, slots=True)
+class ProgressCounter:
+    """One side of a counter that two replicas share. See :mod:`hasys.model.progress_counters`."""
+
+    count: int = 0
+    time: int = 0
+    """The Unix time at which the primary last advanced it."""
+
+
 class WriteIntentLog(Protocol):
     """The on-disk log of everything that may differ from the other replicas.
 
     The log has one segment for each checkpoint. It survives every failure that the replica survives.
     """
+
+    @property
+    def counters(self) -> Mapping[str, ProgressCounter]:
+        """The progress counters that were stored last, or that are being stored, by the node of the other replica."""
+
+    def store_counters(self, counters: Mapping[str, ProgressCounter], on_done: Callback) -> None:
+        """Replace the progress counters, and call ``on_done`` once that is durable. They belong to no segment."""
 
     def durable_checkpoints(self) -> Sequence[Checkpoint]:
         """Return the durable checkpoints, oldest first."""

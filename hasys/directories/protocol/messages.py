@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from enum import IntEnum, IntFlag
 
 from hasys.directories.protocol.changes import Change, ObjectId
-from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, ProgressCounter
 from hasys.directories.protocol.storage_interfaces import DigestDepth, ObjectState
 from hasys.model.in_sync_set import CopySet
 
@@ -43,6 +43,23 @@ class ExclusionsInUse:
 
     exclusions: Mapping[str, tuple[str, ...]]
     """The excluded paths and patterns by directory name."""
+
+
+@dataclass(frozen=True, slots=True)
+class CheckCounter:
+    """The primary's progress counter for this replica. It is the first message after the handshake."""
+
+    counter: ProgressCounter
+
+
+@dataclass(frozen=True, slots=True)
+class AdvanceCounter:
+    """A request to store the count after this one, which the primary has stored. The reply is ``CounterStored``.
+
+    The count 0 only asks for the receiver's count.
+    """
+
+    counter: ProgressCounter
 
 
 @dataclass(frozen=True, slots=True)
@@ -386,6 +403,8 @@ class ReplyFlag(IntFlag):
     """The receiver understands ``ResyncBase`` and ``FileProgress``."""
     KEEPS_SETID_BITS = 16
     """The receiver drops no setuid or setgid bit, and preserves a file whose bit the primary lacks."""
+    KEEPS_COUNTERS = 32
+    """The receiver understands ``CheckCounter`` and ``AdvanceCounter``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -512,6 +531,13 @@ class BatchProgress:
 
 
 @dataclass(frozen=True, slots=True)
+class CounterStored:
+    """The reply to ``AdvanceCounter``, with the count that is on the receiver's disk, or 0 if it has none."""
+
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
 class Alive:
     """The reply to ``Ping``. It is sent even while the disk is busy.
 
@@ -532,6 +558,8 @@ type ToReceiver = (
     Change
     | Hello
     | ExclusionsInUse
+    | CheckCounter
+    | AdvanceCounter
     | Located
     | Forgotten
     | IntentRecords
@@ -569,6 +597,7 @@ type ToPrimary = (
     | Flushed
     | CheckpointDurable
     | SetStored
+    | CounterStored
     | ResyncReply
     | BatchProgress
     | Alive

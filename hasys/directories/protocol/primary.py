@@ -16,6 +16,7 @@ from hasys.directories.protocol.async_sender import AsyncSender, SenderContext
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, ObjectId, Written
 from hasys.directories.protocol.connected_replica_state import Peer, PeerState, ReplicationLimits
+from hasys.directories.protocol.counter_exchange import CounterExchange
 from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, PeerConnection, Spool
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.intent_announcer import IntentAnnouncer
@@ -70,6 +71,7 @@ class Primary:
         self.pending = PendingWrites()
         self.in_sync_set = InSyncSet(replica, store, self._on_in_sync_set_changed, self.on_failed, clock)
         self._announcer = IntentAnnouncer(replica, self.stream, self.pending, random_bytes, clock)
+        self._counters = CounterExchange(replica.log, self.stream, clock)
         self._replicas = ReplicaSet(
             replica,
             frozenset(nodes),
@@ -291,6 +293,7 @@ class Primary:
             return None
         self._replicas.tick(now)
         self._announcer.tick(now)
+        self._counters.tick(now, list(self.peers.values()), self.in_sync_set.record.generation)
         self.pending.tick(now)
         if self._should_fail_over_for_disk_stall(now):
             return self.on_failed(

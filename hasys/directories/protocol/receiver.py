@@ -54,6 +54,8 @@ class Receiver:
         """Called with the progress of the primary's verifications."""
         self.replicated_id = b""
         """The ID after which the objects of this node's last primary may have reached no other replica, if any."""
+        self.reverted_primaries: dict[str, int] = {}
+        """The Unix time to which the disks of each such node went back, while this replica has the later writes."""
         self.journal = ResyncJournal(replica, self.on_failed)
         self._on_ended = on_ended
         self._unreleased: list[LocatedObjects] = []

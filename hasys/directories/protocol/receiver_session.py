@@ -23,22 +23,26 @@ from hasys.directories.protocol.environment_interfaces import (
     IntentRecord,
     LocalReplica,
     PeerConnection,
+    ProgressCounter,
 )
 from hasys.directories.protocol.failed_change_dirty_records import affected_records, extent_record
 from hasys.directories.protocol.lost_setid_bits import LostBits
 from hasys.directories.protocol.messages import (
     AbsentNames,
+    AdvanceCounter,
     Alive,
     Applied,
     ApplyFailed,
     BatchProgress,
     BeginBatch,
+    CheckCounter,
     CheckpointDurable,
     CommitBatch,
     CompareBlock,
     CompareEntries,
     CompareParts,
     CompareReply,
+    CounterStored,
     ExclusionsInUse,
     FileProgress,
     Flush,
@@ -92,6 +96,7 @@ from hasys.directories.protocol.storage_interfaces import (
 from hasys.directories.protocol.wire import pack
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.progress_counters import describe_revert, is_reverted
 
 _CHANGE_TYPES = frozenset(get_args(Change.__value__))
 _BATCH_TYPES = frozenset(
@@ -107,6 +112,7 @@ class SessionOwner(Protocol):
     replica: LocalReplica
     async_receiver: AsyncReceiver | None
     replicated_id: bytes
+    reverted_primaries: dict[str, int]
     prefetch: Callable[[Located | Written, Callback], bool]
     start_truncation: Callable[[AttributesChanged, Callback], Callback | None]
     call_soon: Callable[[Callback], None]
@@ -173,7 +179,9 @@ class ReceiverSession:
         """Whether the primary has every write that this replica ever acknowledged, so that no backup is needed."""
         self._diverged_from = ""
         """The primary's node, if this replica has acknowledged writes without it."""
-        self._primary_timeline = ""
+        self._primary_node = self._primary_timeline = ""
+        self._has_changes = False
+        """Whether this replica is consistent, and may have changed since the last checkpoint that the primary has."""
         self._primary_exclusions: Mapping[str, tuple[str, ...]] = {}
         self._no_space_error = ""
         """The disk-full error of this resync pass.
@@ -413,12 +421,17 @@ class ReceiverSession:
                 metadata = self._replica.metadata_store.metadata
                 timeline = metadata.line if metadata.joining else in_sync_set.line
                 min_generation = max(metadata.floor, in_sync_set.generation)
+                self._forget_void_counters(in_sync_set)
                 on_stored = partial(self._on_in_sync_set_stored, in_sync_set.generation)
                 self._replica.metadata_store.write(
                     replace(metadata, copies=in_sync_set, line=timeline, floor=min_generation, since=0), on_stored
                 )
             case ExclusionsInUse(exclusions):
                 self._primary_exclusions = exclusions
+            case CheckCounter(counter):
+                self._check_counter(counter)
+            case AdvanceCounter(counter):
+                self._advance_counter(counter)
             case Hello():
                 self._on_hello(message)
             case StartResync():
@@ -501,7 +514,7 @@ class ReceiverSession:
         if self._owner.release_some():  # A resync must not find objects that are still in use.
             return self._owner.call_soon(self._pause_until_callback(partial(self._on_hello, hello)))
         self._primary_has_all = _primary_has_all_writes(hello.in_sync_set, metadata)
-        self._primary_timeline = hello.in_sync_set.line
+        self._primary_node, self._primary_timeline = hello.in_sync_set.writer, hello.in_sync_set.line
         on_stored = self._pause_until_callback(partial(self._send_hello_reply, hello))
         return self._replica.metadata_store.write(replace(metadata, floor=hello.in_sync_set.generation), on_stored)
 
@@ -514,7 +527,11 @@ class ReceiverSession:
         if (changes or not common) and metadata.has_continued_without(self._replica.node, hello.in_sync_set.writer):
             self._diverged_from = hello.in_sync_set.writer
         is_ahead = bool(changes or not common) and metadata.has_served_without(self._replica.node, hello.in_sync_set)
-        if is_ahead and (since := metadata.dropped.get(hello.in_sync_set.writer)):
+        since = metadata.dropped.get(hello.in_sync_set.writer) if is_ahead else 0
+        self._has_changes = bool(changes or not common) and not metadata.joining
+        if reverted_to := self._owner.reverted_primaries.get(self._primary_node):
+            is_ahead, since = True, reverted_to
+        if since:
             self._owner.on_acknowledged_alone(since)
         self._owner.keep_whole(is_ahead, self._pause_until_callback(partial(self._send_state, hello, common, changes)))
 
@@ -526,12 +543,37 @@ class ReceiverSession:
             ReplyFlag.EXTENDED_RESYNC
             | ReplyFlag.STORES_VERIFICATION
             | ReplyFlag.KEEPS_JOURNAL
-            | ReplyFlag.KEEPS_SETID_BITS,
+            | ReplyFlag.KEEPS_SETID_BITS
+            | ReplyFlag.KEEPS_COUNTERS,
             hello.in_sync_set,
         )
         if (metadata.copies.writer, metadata.line) == (primary.writer, primary.line):
             flags |= ReplyFlag.SAME_PRIMARY
         self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common), flags)
+
+    def _check_counter(self, counter: ProgressCounter) -> None:
+        """Have the handshake repeated if the primary was reverted, because only a handshake can hold a resync back."""
+        node, known = self._primary_node, self._owner.reverted_primaries
+        own = self._replica.log.counters.get(node, ProgressCounter())
+        if self._has_changes and node not in known and is_reverted(counter.count, own.count):
+            known[node] = counter.time
+            self.close(describe_revert(node, self._replica.node))
+
+    def _advance_counter(self, counter: ProgressCounter) -> None:
+        """Reply only after a write, also to a mere question: an earlier worker may not have synced its last count."""
+        counters = dict(self._replica.log.counters)
+        if counter.count:
+            counters[self._primary_node] = replace(counter, count=counter.count + 1)
+        reply = CounterStored(counters.get(self._primary_node, counter).count)
+        self._replica.log.store_counters(counters, lambda: self.send(reply) if self._open else None)
+
+    def _forget_void_counters(self, in_sync_set: CopySet) -> None:
+        """Keep only the counter that advances with this replica. After a revert, any other would stay behind."""
+        log, is_member = self._replica.log, in_sync_set.members.get(self._replica.node) == self._replica.incarnation
+        kept = {node: counter for node, counter in log.counters.items() if is_member and node == self._primary_node}
+        if kept != log.counters:
+            log.store_counters(kept, lambda: None)
+        self._owner.reverted_primaries.clear()
 
     def _start_resync(self, message: StartResync) -> None:
         """Start a resync. The replica is marked as inconsistent before any file changes."""
@@ -561,7 +603,7 @@ class ReceiverSession:
         metadata = self._replica.metadata_store.metadata
         if not message.full and metadata.former_line and metadata.former_line == self._primary_timeline:
             message = replace(message, back_up=False)  # the log names everything that other programs have changed
-        if self._diverged_from and not message.back_up:
+        if (self._diverged_from or self._primary_node in self._owner.reverted_primaries) and not message.back_up:
             return True, ""  # both nodes wrote on one timeline, so the log does not prove that a version is outdated
         if not message.full:
             return message.back_up and not self._primary_has_all, metadata.line

@@ -260,6 +260,8 @@ class ReplicaSet:
             case messages.SetStored(generation):
                 peer.stored_generation = max(peer.stored_generation, generation)
                 self.update_required_replicas()
+            case messages.CounterStored(count):
+                peer.stored_count = count
             case messages.CheckpointDurable(name):
                 if peer.async_sender is not None:
                     peer.async_sender.on_checkpoint_durable(name)
@@ -310,6 +312,8 @@ class ReplicaSet:
             reply.common_checkpoint,
             reply.inconsistent,
         )
+        if peer.flags & messages.ReplyFlag.KEEPS_COUNTERS and (counter := self._replica.log.counters.get(peer.node)):
+            self._stream.send_to_receiver(peer, messages.CheckCounter(counter))
         common, records = self._differences(peer)
         peer.identical = common is not None and not records and not reply.inconsistent
         peer.state = PeerState.WAITING

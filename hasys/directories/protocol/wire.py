@@ -88,6 +88,9 @@ _KINDS: Final[Mapping[int, type]] = {
     71: messages.ResyncBase,
     72: messages.FileProgress,
     73: messages.RemainingExtents,
+    74: messages.CheckCounter,
+    75: messages.AdvanceCounter,
+    76: messages.CounterStored,
 }
 
 

@@ -9,7 +9,7 @@ The file is preallocated, so that a sync writes few blocks and needs no new ones
 
 import os
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -18,7 +18,7 @@ from struct import Struct
 from zlib import crc32
 
 from hasys.directories.fs.syscalls import write_all
-from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord, ProgressCounter
 from hasys.directories.storage.metadata_writer import MetadataWriter
 
 _NAME, _TEMP_NAME = "lists", "lists.new"
@@ -28,11 +28,13 @@ _HEADER = Struct(">III")
 """The length, the checksum and the kind of an entry."""
 _RECORD = Struct(">16sQQBH")
 _ID_BYTES = 16
-OPEN, NAMELESS, DURABLE, DROP, MERGE, CLEAR, RECORDS, END = range(1, 9)
+OPEN, NAMELESS, DURABLE, DROP, MERGE, CLEAR, RECORDS, END, COUNTERS = range(1, 10)
 """The kinds of entries. ``NAMELESS`` holds records in the older format, which had no names.
 
-``END`` holds the serial number of a write. Earlier releases ignore it.
+``END`` holds the serial number of a write, and ``COUNTERS`` all progress counters. Earlier releases ignore both.
 """
+_COUNTER = Struct(">QQB")
+"""The count, the time and the length of the node's name, which follows."""
 _SERIAL_BYTES = 8
 _END_HEADER = re.compile(_SERIAL_BYTES.to_bytes(4, "big") + b"(?=...." + END.to_bytes(4, "big") + b")", re.DOTALL)
 
@@ -57,6 +59,7 @@ class IntentLogFile:
         self._dir_fd = dir_fd
         self._writer = writer
         self._segments: list[_Segment] = []
+        self.counters: Mapping[str, ProgressCounter] = {}
         self._serial = 0
         self.confirmed_serial = 0
         """The number of the last write that this process has confirmed."""
@@ -71,6 +74,10 @@ class IntentLogFile:
         except BaseException:
             os.close(self._fd)
             raise
+        self.counts_at_open = {node: counter.count for node, counter in self.counters.items()}
+        """Even a damaged log has them, because it may be outdated together with the files."""
+        if self.is_damaged:
+            self.counters = {}
         self._queued: list[tuple[bytes, Callback]] = []
         self._writes_in_flight = 0
         self._compacted_size = self._size = self._end
@@ -80,6 +87,9 @@ class IntentLogFile:
         os.close(self._fd)
 
     # ------------------------------------------------------------ WriteIntentLog interface
+    def store_counters(self, counters: Mapping[str, ProgressCounter], on_done: Callback) -> None:
+        self._apply_and_queue_entry(COUNTERS, _encode_counters(counters), on_done)
+
     def durable_checkpoints(self) -> Sequence[Checkpoint]:
         return [segment.checkpoint for segment in self._segments if segment.durable]
 
@@ -190,6 +200,8 @@ class IntentLogFile:
             yield _encode_entry(RECORDS, b"".join(segment.records))
             if segment.durable:
                 yield _encode_entry(DURABLE, segment.checkpoint.name)
+        if self.counters:
+            yield _encode_entry(COUNTERS, _encode_counters(self.counters))
 
     def _load(self, min_serial: int) -> int:
         """Replay the file, and return the offset of the next entry.
@@ -227,6 +239,8 @@ class IntentLogFile:
             segments[-1].records.update(_split_records(body))
         elif kind == NAMELESS and segments:
             segments[-1].records.update(record + b"\0" for record in _split_records(body, named=False))
+        elif kind == COUNTERS:
+            self.counters = dict(_decode_counters(body))
         elif kind == CLEAR:
             segments.clear()
         elif (index := self._segment_index(body)) is not None:
@@ -259,6 +273,19 @@ def _decode_entry(raw: bytes, offset: int) -> tuple[int, bytes] | None:
 def _has_end_entry(raw: bytes, offset: int) -> bool:
     """Return whether a write ends after this offset."""
     return any(_decode_entry(raw, match.start()) for match in _END_HEADER.finditer(raw, offset))
+
+
+def _encode_counters(counters: Mapping[str, ProgressCounter]) -> bytes:
+    names = ((node.encode(), counter) for node, counter in counters.items())
+    return b"".join(_COUNTER.pack(counter.count, counter.time, len(name)) + name for name, counter in names)
+
+
+def _decode_counters(body: bytes) -> Iterable[tuple[str, ProgressCounter]]:
+    offset = 0
+    while offset < len(body):
+        count, time, length = _COUNTER.unpack_from(body, offset)
+        offset += _COUNTER.size + length
+        yield body[offset - length : offset].decode(), ProgressCounter(count, time)
 
 
 def _encode_record(record: IntentRecord) -> bytes:

@@ -246,6 +246,9 @@ class Worker:
     def _report_state(self) -> None:
         """Send the status to the agent if it has changed since the last report."""
         state = replace(self._build_state(), records_changes=self._clones is not None)
+        # In every role: the leader compares the replicas while one is being inspected, or waits to become the primary.
+        if (opened := self._opened) is not None:
+            state = replace(state, checkpoint=opened.checkpoint_at_open.hex(), counts=opened.log.counts_at_open)
         if state != self._last_state:
             self._last_state = state
             self._agent.send(state)
@@ -279,7 +282,6 @@ class Worker:
                 error = error or _describe_modified_replica(opened.settings, self._finding)
             error = error or self._whole_copy.describe() or self._divergence_hold.describe()
             state = State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
-            state = replace(state, checkpoint=opened.checkpoint_at_open.hex())
             return state if self._deferred_start is None else replace(state, progress=self._work.count)
         in_sync_set, nodes = primary.status()
         error, record_count = self._error or primary.error, primary.intent_log_record_count()

@@ -4,12 +4,12 @@ These small files are written in order, and a power loss preserves a prefix of t
 """
 
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Any
 
-from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord, ProgressCounter
 from hasys.model.in_sync_set import ReplicaMetadata
 
 
@@ -28,12 +28,18 @@ class MetadataContents:
 
     metadata: ReplicaMetadata = field(default_factory=ReplicaMetadata)
     segments: list[LogSegment] = field(default_factory=list)
+    counters: Mapping[str, ProgressCounter] = field(default_factory=dict)
+
+    def counts(self) -> dict[str, int]:
+        return {node: counter.count for node, counter in self.counters.items()}
 
     def apply(self, op: str, *args: Any) -> None:
         names = [segment.checkpoint.name for segment in self.segments]
         match op:
             case "notes":
                 (self.metadata,) = args
+            case "counters":
+                (self.counters,) = args
             case "add":
                 if self.segments:
                     self.segments[-1].records |= dict.fromkeys(args[0])
@@ -102,6 +108,13 @@ class FakeMetadataFiles:
 
     def write(self, metadata: ReplicaMetadata, on_done: Callback) -> None:
         self._write(on_done, "notes", metadata)
+
+    @property
+    def counters(self) -> Mapping[str, ProgressCounter]:
+        return self.directory.current.counters
+
+    def store_counters(self, counters: Mapping[str, ProgressCounter], on_done: Callback) -> None:
+        self._write(on_done, "counters", counters)
 
     def durable_checkpoints(self) -> Sequence[Checkpoint]:
         return [segment.checkpoint for segment in self.directory.current.segments if segment.is_durable]

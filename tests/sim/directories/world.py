@@ -6,11 +6,12 @@ The simulation checks these invariants as it runs:
 - R2: Data that an fsync confirmed is on the disk of every replica of the in-sync set.
 - R3: A replica of the in-sync set is in a state that the primary's replica has had. In the end, all replicas are
   identical.
+- R4: The progress counters take no member of the in-sync set for reverted.
 """
 
 import random
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import nullcontext
 from functools import partial
 from importlib import import_module
@@ -24,6 +25,7 @@ from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver import Receiver
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import Begin, Change, CopySet, ReplicaMetadata
+from hasys.model.progress_counters import find_reverted
 from tests.sim.directories.application import Application
 from tests.sim.directories.clock import Clock, Process
 from tests.sim.directories.connections import Endpoint, connect, skip_serialization
@@ -490,7 +492,9 @@ class World:
             copy_set = metadata.newest_in_sync_set(copy_set) if metadata.copies.writer == name else copy_set
         self._check_members(copy_set.members.keys(), copy_set, self.history)
 
-    def _check_members(self, names: Iterable[str], copy_set: CopySet, history: History) -> None:
+    def _check_members(self, names: Collection[str], copy_set: CopySet, history: History) -> None:
+        if reverted := find_reverted({name: self.nodes[name].metadata_dir.durable.counts() for name in names}):
+            raise Violation(f"R4: these replicas seem to be older than others: {reverted}")
         for name in names:
             node, incarnation = self.nodes[name], copy_set.members[name]
             progress = history.confirmations, len(history.branches)

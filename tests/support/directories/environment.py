@@ -6,6 +6,7 @@ share one fake store.
 
 import hashlib
 import os
+import shutil
 import signal
 import socket
 import struct
@@ -244,6 +245,28 @@ class Node:
         subprocess.run(["cp", "--sparse=always", self._image, new_image], check=True)
         self._image.unlink()
         self._image = new_image
+        self.mount_disk()
+
+    def take_snapshot(self) -> Path:
+        """Copy the disk and the data directory of the running node, as a hypervisor does."""
+        assert self.worker is not None
+        snapshot = self._base_dir.with_name(f"{self.name}-snapshot")
+        snapshot.mkdir()
+        self.worker.send_signal(signal.SIGSTOP)
+        subprocess.run(["cp", "-a", self._base_dir / "lib", snapshot], check=True)
+        directory, _ = standby_read_only_mount.open_underlying_directory(str(self.path))
+        subprocess.run(["sync", "-f", f"/proc/{os.getpid()}/fd/{directory}"], check=True)
+        os.close(directory)
+        subprocess.run(["cp", "--sparse=always", self._image, snapshot / "disk.img"], check=True)
+        self.worker.send_signal(signal.SIGCONT)
+        return snapshot
+
+    def revert(self, snapshot: Path) -> None:
+        """Return the node, which has lost power, to a result of :meth:`take_snapshot`."""
+        self.unmount_disk()
+        shutil.rmtree(self._base_dir / "lib")
+        (snapshot / "lib").rename(self._base_dir / "lib")
+        self._image = snapshot / "disk.img"
         self.mount_disk()
 
     def unmount_disk(self) -> None:

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from hasys.directories.fuse.event_loop import EventLoop
-from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, ProgressCounter
 from hasys.directories.storage import write_intent_log
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
@@ -124,6 +124,22 @@ def test_log_returns_the_records_since_each_checkpoint(directory_fd: int, loop: 
     loop.run()
     assert not list(log.records_since(b"c"))
     log.close()
+
+
+def test_counters_outlast_compactions_and_are_only_reported_from_an_outdated_log(
+    directory_fd: int, loop: ManualLoop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(write_intent_log, "PREALLOCATE_BYTES", 1024)
+    log, counters = make_filled_log(directory_fd, loop), {"n2": ProgressCounter(1 << 40, 5), "노드": ProgressCounter(3)}
+    log.store_counters(counters, lambda: None)
+    for _ in range(100):
+        log.add([FILE_RECORD], lambda: None)
+        loop.run()
+    log.close()
+    for lost_writes, expected in ((0, counters), (1, {})):
+        reopened = IntentLogFile(directory_fd, make_writer(loop), log.confirmed_serial + lost_writes)
+        reopened.close()
+        assert (reopened.counters, reopened.counts_at_open) == (expected, {"n2": 1 << 40, "노드": 3})
 
 
 def test_records_are_confirmed_in_order_once_durable(directory_fd: int, loop: ManualLoop) -> None:

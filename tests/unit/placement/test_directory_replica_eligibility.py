@@ -408,6 +408,48 @@ def test_rebooted_replica_with_the_newest_checkpoint_is_permitted(
     assert decide_for(group).groups["shop"].directories.permitted == permitted
 
 
+def make_rebooted_group(
+    record: CopySet, counts: tuple[int, int], n2_life: str = f"{BOOT}.9", seen=IN_SYNC_SET
+) -> Group:
+    """Return a group whose replicas have the same checkpoint. ``seen`` is the set in the metadata of n1."""
+    reports = {
+        "n1": DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=seen, line="line"), counts={"n2": counts[0]}),
+        "n2": DirectoryReplica(n2_life, ReplicaMetadata(copies=IN_SYNC_SET, line="line"), counts={"n1": counts[1]}),
+    }
+    return make_group(record, reports=reports)
+
+
+@pytest.mark.parametrize("is_kept", [False, True], ids=["witness", "pair"])
+@pytest.mark.parametrize(
+    ("counts", "permitted"),
+    [((7, 9), "n2"), ((9, 7), "n1"), ((7, 8), "n1"), ((0, 9), "n1")],
+    ids=["primary reverted", "standby reverted", "power loss", "unknown"],
+)
+def test_rebooted_replica_whose_counter_is_behind_is_not_permitted(
+    counts: tuple[int, int], permitted: str, is_kept: bool
+) -> None:
+    group = make_rebooted_group(replace(IN_SYNC_SET, kept=is_kept), counts)
+    assert decide_for(group).groups["shop"].directories.permitted == permitted
+
+
+ALONE = replace(IN_SYNC_SET, members={"n1": INCARNATIONS["n1"]}, generation=IN_SYNC_SET.generation + 1)
+
+
+@pytest.mark.parametrize(
+    "group",
+    [make_rebooted_group(IN_SYNC_SET, (7, 9), n2_life=""), make_rebooted_group(ALONE, (7, 9))],
+    ids=["still being inspected", "dropped after the snapshot"],
+)
+def test_reverted_replica_waits_for_a_newer_one_that_cannot_start(group: Group) -> None:
+    obstacle = directory_replica_eligibility.find_obstacle("n1", group, make_view(group))
+    assert has_message(obstacle, "directory_replica.reverted", node="n1", newer="n2")
+    assert not decide_for(group).groups.get("shop", group.record).directories.permitted
+
+
+def test_reverted_replica_that_has_served_alone_since_starts_again() -> None:
+    assert decide_for(make_rebooted_group(ALONE, (7, 9), seen=ALONE)).groups["shop"].directories.permitted == "n1"
+
+
 @pytest.mark.parametrize("has_takeovers", [False, True], ids=["safe", "gateway"])
 def test_primary_that_has_continued_alone_is_not_passed_over_for_a_later_checkpoint(has_takeovers: bool) -> None:
     """The last checkpoint became durable only on the standby, which the primary then dropped without the store."""

@@ -263,10 +263,11 @@ def to_replica_status(
     ``has_files`` says whether the directories contain files, ``owners`` holds the names of their owners, and ``now`` is
     a Unix timestamp. The status has no field that needs more than the cluster level ``level``.
     """
+    counts = state.counts if state is not None and level >= cluster_level.REPLICA_COMPARISON else {}
     if state is None or not state.life:
         reason = error or msg("agent_directory.worker_not_running", "the directory worker is not running")
         notes = replica_metadata_message(state.notes) if state is not None and state.notes is not None else None
-        status = pb.CopyStatus(state="Broken", directory=pb.DirectoryCopy(notes=notes))
+        status = pb.CopyStatus(state="Broken", directory=pb.DirectoryCopy(notes=notes, counts=counts))
         status.directory.path_missing = state is not None and state.is_path_missing
         set_reported_prose(status, message=reason)
         return status
@@ -278,6 +279,7 @@ def to_replica_status(
         owners=owners,
         others={node: _to_peer_status(peer, now) for node, peer in state.nodes.items()},
         listed=state.listed,
+        counts=counts,
         checkpoint=state.checkpoint if level >= cluster_level.REPLICA_COMPARISON else "",
     )
     status = pb.CopyStatus(state=_STATE_BY_ROLE.get(Role(state.role), "Broken"), directory=replica)

@@ -90,6 +90,17 @@ def check_nothing_discarded(world: World) -> None:
         eventually(missing, "the data was not complete", timeout=30)
 
 
+def check_no_false_divergence(world: World) -> None:
+    """Check that the status reports diverged writes only of a group whose service lacks an acknowledged write."""
+    if world.split_brains or (status := world.leading_status()) is None:  # A second side may have served no client.
+        return
+    for workload in world.workloads:
+        if diverged := group_of(status, workload.name).get("divergedWrites"):
+            writes, sites = {*workload.writes()}, workload.serving_sites(time.time() - OBSERVATION_SECONDS)
+            if any(writes <= (workload.served(site) or set()) for site in sites):
+                raise Violation(f"{workload.name} serves every acknowledged write, but the status reports {diverged}")
+
+
 def check_one_holder(world: World, since: float) -> None:
     """Check that no program or disk was on two nodes at once, unless a mistaken command allowed it."""
     if not any(workload.is_tracked for workload in world.workloads):

@@ -8,7 +8,6 @@ from functools import partial
 from itertools import cycle, islice
 from random import Random
 
-from hasys.directories.protocol.connected_replica_state import ReplicationLimits
 from hasys.lab.machine import Machine
 from tests.e2e.randomized.lifecycle import fileserver, steps
 from tests.e2e.randomized.lifecycle.availability import Damage, ListedCase, other_node
@@ -26,8 +25,6 @@ _SWITCH_BOOT_SECONDS = 60.0
 _ALONE_SECONDS = 20.0
 """Long enough for the Active to drop a lost replica and to acknowledge writes alone."""
 _AFTER_SNAPSHOT_SECONDS = 5.0
-_CHECKPOINT_SECONDS = ReplicationLimits().checkpoint_interval
-"""If all replicas of a directory have rebooted, only a later checkpoint shows which of them is newer."""
 _DEVICE_FAULTS = {ROUTER: ("away", "packet-loss", "rate-limit"), ARBITER: ("away",), "": ()}
 """The faults of a tiebreaker that is not a member."""
 
@@ -192,7 +189,7 @@ def _volatile_machine(world: World, name: str) -> VolatileMachine:
     return machine
 
 
-def _take_snapshot(world: World, names: Sequence[str], *, moves: bool, seconds: float) -> None:
+def _take_snapshot(world: World, names: Sequence[str], *, moves: bool) -> None:
     """Snapshot the disks of a node, move the groups there and back if ``moves``, and let the clients write."""
     actives = {workload.name: world.active(workload.name) for workload in world.workloads}
     with processes.stunned(*_machines(world, names)):
@@ -205,7 +202,7 @@ def _take_snapshot(world: World, names: Sequence[str], *, moves: bool, seconds: 
             if world.active(group) != node:
                 world.command(node, "switchover", group, "--to", node, "--timeout", "90s")
     steps.restore(world, Random(0))
-    time.sleep(seconds)
+    time.sleep(_AFTER_SNAPSHOT_SECONDS)
 
 
 def _revert(world: World, names: Sequence[str], *, in_blackout: bool) -> AbstractContextManager[None]:
@@ -218,7 +215,7 @@ def _revert(world: World, names: Sequence[str], *, in_blackout: bool) -> Abstrac
 
 
 def _revert_fault(*, moves: bool = False, in_blackout: bool = False) -> Fault:
-    prepare = partial(_take_snapshot, moves=moves, seconds=_AFTER_SNAPSHOT_SECONDS + _CHECKPOINT_SECONDS * in_blackout)
+    prepare = partial(_take_snapshot, moves=moves)
     return Fault(partial(_revert, in_blackout=in_blackout), targets=(ACTIVE, STANDBY), prepare=prepare)
 
 

@@ -364,6 +364,7 @@ def restore(world: World, rng: Random) -> None:
     eventually(lambda: _repair(world), "the cluster did not become healthy", timeout=240, interval=interval)
     world.in_sync_at = time.time()
     checks.check_nothing_discarded(world)
+    checks.check_no_false_divergence(world)
     reports.check_downtime(world)
 
 
