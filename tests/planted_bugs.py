@@ -88,6 +88,16 @@ PAST_FAULTS = {
             "integration/postgresql/test_divergence.py",
         ),
     ),
+    "reverted-standby-drops-latest-commits": Fault(
+        "0.7.0",
+        "Only the WAL was kept of commits that a reverted standby lacked, if all were from the primary's last 2 s.",
+        Bug(
+            "resources/postgresql/divergence.py",
+            "confirmed, segment_size, _count_records)",
+            "confirmed, segment_size, count_waldump_commits)",
+            "integration/postgresql/test_divergence.py",
+        ),
+    ),
     "reverted-directory-starts-after-blackout": Fault(
         "0.7.0",
         "After a blackout, a directory replica that was reverted to a snapshot replaced the newer files of the other.",

@@ -114,16 +114,18 @@ def choose_what_to_preserve(commits: int | None, *, synchronous: bool, max_sessi
     )
 
 
-def has_confirmed_commits(
+def has_confirmed_records(
     cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, span: WalSpan, segment_size: int
 ) -> bool:
-    """Return whether the synchronous standbys of a former primary had confirmed commits in this diverged span.
+    """Return whether the synchronous standbys of a former primary had confirmed a whole record of this diverged span.
 
-    The position alone does not show it: an ordinary failover drops a record of which the standby has confirmed a part.
+    The new primary has then lost WAL, so any commit in the span may have been acknowledged, also one after the last
+    note. The position alone does not show it: an ordinary failover drops a record of which a part was confirmed.
     """
     if marker.note is not ReplicaMarkerKind.PRIMARY or marker.line != span.timeline or marker.confirmed <= span.start:
         return False
-    if count_commits(cluster, control, [WalSpan(span.timeline, span.start, marker.confirmed)], segment_size):
+    confirmed = WalSpan(span.timeline, span.start, marker.confirmed)
+    if count_in_span(cluster, control, confirmed, segment_size, _count_records):
         return True
     # If the WAL cannot be read, a confirmed checkpoint still shows that whole records are missing, and not just a part.
     return (
@@ -265,6 +267,10 @@ def count_in_span(
         return None
     # pg_waldump reports a damaged record like the end of the WAL. It must have got at least to the last checkpoint.
     return count if last_read >= control.checkpoint else None
+
+
+def _count_records(lines: Iterable[str]) -> int:
+    return sum(line.startswith("rmgr: ") for line in lines)
 
 
 def count_waldump_commits(records: Iterable[str]) -> int:

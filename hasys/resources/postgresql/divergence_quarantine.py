@@ -58,7 +58,7 @@ class DivergenceVerdict:
     commits: int | None = None
     """The number of user commits in ``spans``, if it is known."""
     was_confirmed: bool = False
-    """Whether the standby had confirmed some of these commits, and has lost them since, as by a revert of its disks."""
+    """Whether the standby had confirmed some of this WAL, and has lost it since, as by a revert of its disks."""
 
 
 def preserve(
@@ -234,7 +234,7 @@ def _assess_wal_divergence(
     if not spans or (control.is_clean_shutdown and control.checkpoint < spans[0].start):
         return DivergenceVerdict(PreservationScope.NOTHING)
     is_automatic = not is_new and divergence.was_synchronous_failover(spans, record, upstream)
-    was_confirmed = is_automatic and divergence.has_confirmed_commits(
+    was_confirmed = is_automatic and divergence.has_confirmed_records(
         cluster, control, marker, spans[0], upstream.segment_size
     )
     synchronous = (

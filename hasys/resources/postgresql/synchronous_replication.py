@@ -66,7 +66,7 @@ without one.
 POSITION_UPDATE_SECONDS = 60.0
 """The interval at which the store is told the position that every failover candidate has reached."""
 CONFIRMED_NOTE_SECONDS = 2.0
-"""The interval at which the marker is told the position that the synchronous standbys have confirmed."""
+"""The shortest interval at which the marker is told the position that the synchronous standbys have confirmed."""
 
 QUORUM_MAX_LAG_SECONDS = 5.0
 """The lag at which a standby leaves the quorum, because it would delay a failover."""
@@ -128,11 +128,12 @@ class SyncReplication:
         """Keep the position on disk that later shows whether a standby took over without commits that it once had."""
         threads, noted = DiskThreadPool(), 0  # A write that hangs must not hold up the other calls of the replica.
         while True:
-            await anyio.sleep(CONFIRMED_NOTE_SECONDS)
+            await anyio.sleep(POLL_SECONDS)  # The first commit of an idle database is noted at once.
             if (position := self._confirmed) > noted:
                 with suppress(OSError, PermanentError):
                     await threads.run(note_confirmed, self._context.cluster, self._store.record.line, position)
                     noted = position
+                await anyio.sleep(CONFIRMED_NOTE_SECONDS)
 
     async def _manage_forever(self) -> NoReturn:
         while True:

@@ -141,6 +141,7 @@ def test_failover_is_not_synchronous_when_site_wrote_on_own_timeline() -> None:
 
 ONE_COMMIT = f"echo '{COMMIT.format(8, 'COMMIT')}'"
 COMMIT_AFTER_CONFIRMED = f'case "$*" in *" -e "*) ;; *) {ONE_COMMIT};; esac'
+RECORD_BEFORE_COMMIT = f"echo 'rmgr: Heap len (rec/tot): 59/ 59, tx: 8, desc: INSERT'; {COMMIT_AFTER_CONFIRMED}"
 
 
 @pytest.mark.parametrize(
@@ -149,16 +150,17 @@ COMMIT_AFTER_CONFIRMED = f'case "$*" in *" -e "*) ;; *) {ONE_COMMIT};; esac'
         pytest.param(ONE_COMMIT, 2, 500, 0, True, id="a confirmed commit"),
         pytest.param(ONE_COMMIT, 2, 64, 0, False, id="confirmed up to the fork"),
         pytest.param(ONE_COMMIT, 1, 500, 0, False, id="confirmed on another timeline"),
-        pytest.param(COMMIT_AFTER_CONFIRMED, 2, 500, 200, False, id="only other records were confirmed"),
+        pytest.param(COMMIT_AFTER_CONFIRMED, 2, 500, 200, False, id="only a part of a record was confirmed"),
+        pytest.param(RECORD_BEFORE_COMMIT, 2, 500, 0, True, id="a commit after the last note"),
         pytest.param(None, 2, 500, 200, True, id="unreadable WAL with a confirmed checkpoint"),
         pytest.param(None, 2, 500, 0, False, id="unreadable WAL that may be a torn record"),
         pytest.param(None, 2, 500, 900, False, id="unreadable WAL with a later checkpoint"),
     ],
 )
-def test_commits_count_as_confirmed_only_before_the_noted_position(
+def test_only_a_whole_record_before_the_noted_position_proves_a_loss(
     tmp_path: Path, script: str | None, timeline: int, confirmed: int, checkpoint: int, expected: bool
 ) -> None:
     control = ControlData("system", "in production", 2, SEGMENT + checkpoint, 0, 0)
     marker = ReplicaMarker(ReplicaMarkerKind.PRIMARY, timeline, confirmed=SEGMENT + confirmed)
     cluster, span = create_cluster(tmp_path, script), WalSpan(2, SEGMENT + 64)
-    assert divergence.has_confirmed_commits(cluster, control, marker, span, SEGMENT) is expected
+    assert divergence.has_confirmed_records(cluster, control, marker, span, SEGMENT) is expected

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hasys.lab.shell import run
-from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql import control_data, synchronous_replication
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.integration.postgresql.kernel.divergence import ROWS_QUERY, rejoin
 from tests.integration.postgresql.kernel.environment import Environment, Node, create_environment
@@ -18,11 +18,16 @@ pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 ROWS = list(range(1, 21))
 
 
-async def snapshot_and_write(env: Environment, node: Node) -> Path:
-    """Copy the disk of a running node, and then commit ``ROWS``."""
+def take_snapshot(node: Node) -> Path:
     snapshot = node.directory / "snapshot"
     with node.paused():
         run("cp", "-a", str(node.data.parent), str(snapshot))
+    return snapshot
+
+
+async def snapshot_and_write(env: Environment, node: Node) -> Path:
+    """Copy the disk of a running node, and then commit ``ROWS``."""
+    snapshot = take_snapshot(node)
     for row in ROWS:
         await env.primary.query("insert into r values ($1)", row)
     return snapshot
@@ -125,3 +130,22 @@ async def test_user_is_asked_about_commits_that_a_reverted_standby_took_over_wit
         assert await query_data_dir(only_entry(former).location / "data", ROWS_QUERY) == ",".join(map(str, ROWS))
         assert [diverged.commits for diverged in former.quarantine.divergences.entries()] == [len(ROWS)]
         assert "CommitsDropped" not in dict(former.events)
+
+
+async def test_user_is_asked_about_commits_from_after_the_last_note(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with create_environment(2) as env:
+        await env.settle()
+        clear_quarantine(*env.nodes)
+        former, standby = env.primary, env.sync_standby
+        snapshot = take_snapshot(standby)
+        await former.query("checkpoint")  # It writes WAL without a commit.
+        position = await former.query_value("select (pg_current_wal_flush_lsn() - '0/0')::bigint")
+        await env.wait_until(lambda: control_data.read_marker(former.cluster).confirmed >= position)
+        monkeypatch.setattr(synchronous_replication, "note_confirmed", lambda *_: None)
+        await former.query("insert into r values (1)")
+        await former.power_off()
+        await boot_from(snapshot, standby)
+        await env.promote(standby)
+        await rejoin(former)
+        assert await query_data_dir(only_entry(former).location / "data", ROWS_QUERY) == "1"
+        assert [diverged.commits for diverged in former.quarantine.divergences.entries()] == [1]
