@@ -1,4 +1,4 @@
-"""Validate the external cgroups that are killed together with a group (``runsIn`` and systemd units)."""
+"""Validate the external cgroups that are killed together with a group, and recognize the commands that need one."""
 
 import re
 from fnmatch import fnmatchcase
@@ -11,6 +11,26 @@ _STRIP_WILDCARDS = str.maketrans("", "", "*?")
 _MIN_LITERAL_CHARS = 3
 """The minimum number of literal characters in a name that contains wildcards."""
 _SHARED_CGROUPS = ("system.slice", "user.slice", "machine.slice", "init.scope", "docker", "user.slice/user-0.slice")
+_COMMENT = re.compile(r"(?m)^[ \t]*#.*")
+_GUEST_START = re.compile(
+    r"(?<![\w.-])(docker(?:-compose)?|nerdctl|virsh)"
+    r"(?:[ \t]+(?:-\S+(?:[ \t]+[^\s;&|-][^\s;&|]*)?|compose|container)){0,8}?"
+    r"[ \t]+(start|restart|run|up|(?:(?<=virsh )create))(?![\w-])"
+)
+_OTHER_START = re.compile(
+    r"(?<![\w.-])(systemctl|service|podman|lxc|incus|machinectl)"
+    r"[ \t][^\n;&|]{0,200}?(?<![\w-])(start|restart|run)(?![\w-])"
+)
+
+
+def find_delegated_start(script: str, *, is_any_manager: bool = False) -> str:
+    """Return the command by which a script has Docker or libvirt start a program, such as ``docker start``, or "".
+
+    ``is_any_manager`` adds the commands that are just as likely to start a mere helper, such as ``systemctl start``.
+    """
+    text = _COMMENT.sub("", script)
+    match = _GUEST_START.search(text) or (_OTHER_START.search(text) if is_any_manager else None)
+    return f"{match[1]} {match[2]}" if match else ""
 
 
 def path_error(path: str) -> str:

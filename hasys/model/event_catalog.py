@@ -883,7 +883,8 @@ _REASONS = (
     EventReason(
         "NotFenceable", W, "{resource} on {node} cannot be fenced: {cause}",
         meaning="The program left the cgroup in which hasys started it, or another manager such as Docker or libvirt "
-        "runs it. If the node is cut off, the program keeps running while the group starts on another node.",
+        "runs it. If the node is lost, the group therefore waits for `hasys recover` or a fence agent. It does not "
+        "wait if hasys has merely found no processes.",
         advice="Specify its cgroup in `runsIn`, or start it without a login session.",
     ),
     EventReason(

@@ -74,12 +74,18 @@ class ObservedGroups:
             view.typed_reason.CopyFrom(pb.TypedReason(kind=kind, nodes=[node]))
 
     def _explain_hazard(self, name: str) -> str:
-        """Return why the group is not taken over from a lost virtual machine, or ""."""
+        """Return why the group is not taken over from a lost node that may still write, or ""."""
         group, members = self._machine.group(name), self._machine.members_of(name).values()
         holder = group.status.assignment.node if group is not None else ""
         hazard = max_hazard(filter(None, map(kinds.unwrap_resource, members)))
-        if hazard is not Hazard.PAUSE or not holder or holder in self._responding:
+        if hazard < Hazard.PAUSE or not holder or holder in self._responding:
             return ""
+        if hazard is Hazard.ESCAPE:
+            return msg(
+                "observation.maybe_escaped",
+                "{node} may still run a program that a fence cannot kill; power it off before 'hasys recover'",
+                node=holder,
+            )
         return msg(
             "observation.maybe_paused",
             "{node} may only be paused, and would then destroy the unreserved disk; power it off before "

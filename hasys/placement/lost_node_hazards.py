@@ -24,6 +24,14 @@ def _explain_own_hazard(group: Group, view: ClusterView) -> str:
         return ""
     if (resource := find_hazardous_resource(group, node)) is None:
         return ""
+    if resource.hazard is Hazard.ESCAPE:
+        return msg(
+            "placement.hazard_outside_fence",
+            "a failover waits for 'hasys recover', because {resource} runs a program that a fence cannot kill on "
+            "{node}; name its cgroup in runsIn (see 'hasys help reference/resources')",
+            node=node.name,
+            resource=resource.name,
+        )
     if resource.hazard is Hazard.HANG:
         return msg(
             "placement.hazard_without_watchdog",

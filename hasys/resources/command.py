@@ -25,14 +25,17 @@ from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
+from hasys.resources.application.escaped_processes import find_delegation
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.preflight import explain_cannot_start
+from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS
 from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.application.service_restart_supervisor import command_fingerprint
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.kind_registration import Implementation, ServiceKey
 from hasys.resources.role_scripts import RoleScripts
+from hasys.util.async_commands import run_abandonable
 from hasys.v1 import objects_pb2
 
 if TYPE_CHECKING:
@@ -98,8 +101,19 @@ class CommandDriver(Driver):
                 self._paths.save_record(command="done" if result.code == 0 else "failed")
             if result is None or result.code != 0:
                 return
-        self.set_state(State.RUNNING)
+        self.set_state(State.RUNNING, escaped=await self._has_started_guest())
         await anyio.sleep_forever()
+
+    async def _has_started_guest(self) -> bool | None:
+        """Return whether only ``undo``, which a fence skips, can stop a container or a guest. None means unknown."""
+        if not self._spec.HasField("undo"):
+            return False
+        command = build_command(self._spec.run, self._paths)
+        with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS):
+            return (
+                await run_abandonable(find_delegation, command.argv, command.directory, self._paths.cgroup)
+            ).is_evident
+        return None
 
     def kill(self) -> None:
         self._paths.cgroup.kill()

@@ -153,6 +153,8 @@ class ResourceCondition:
     """Whether the failure is a :class:`StartRefused`. It too lasts until the next update."""
     reserved: bool | None = False
     """Whether the storage refuses the writes of other nodes to a running disk, or None until that has been checked."""
+    escaped: bool | None = None
+    """Whether a program runs where a fence cannot kill it. With None, the result of the previous start stays stored."""
     progress: int = 0
     """A counter that rises while a long start or stop makes progress. It lasts until the state changes."""
     commits_waiting_since: float | None = None

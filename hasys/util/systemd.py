@@ -108,7 +108,7 @@ def remove_drop_in(path: Path) -> None:
 
 
 def keep_ipc_after_logout() -> Path | None:
-    """Turn off logind's ``RemoveIPC`` until the next boot, unless someone has set it. Return the new drop-in, if any."""
+    """Turn off logind's ``RemoveIPC`` until the next boot, unless someone has set it. Return the new file, if any."""
     patterns = ("logind.conf", "logind.conf.d/*.conf")
     files = (file for directory in LOGIND_CONFIG_DIRS for pattern in patterns for file in directory.glob(pattern))
     if any(_REMOVE_IPC_SETTLED.search(read_or_empty(file)) for file in files):

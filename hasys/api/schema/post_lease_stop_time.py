@@ -16,7 +16,7 @@ WATCHDOG_MARGIN = 0.5
 EMERGENCY_RESET_MARGIN = 1.0
 """The seconds that a machine may take beyond ``unmount_timeout`` to reset itself (hasys/guard/emergency_reset.py)."""
 
-TIMED_KINDS = (*(kind.name for kind in RESOURCES.values() if kind.unmount_timeout), "Monitor")
+TIMED_KINDS = (*(kind.name for kind in RESOURCES.values() if kind.outlives_lease), "Monitor")
 """The kinds whose spec or status affects these results. For all other kinds, only their presence matters."""
 
 

@@ -2092,7 +2092,7 @@ class ClusterNews(_message.Message):
     role: _builtins.str
     """The user's highest role in any group of the cluster. If empty, the user has none and sees nothing."""
     older: _builtins.bool
-    """Some member does not support user rights yet, so all users can view and none can act."""
+    """The cluster is older than 0.6.0, so the pages offer no actions."""
     manager: _builtins.str
     """The name under which this manager is enrolled in the cluster."""
     ceiling: _builtins.str

@@ -113,9 +113,9 @@ class ObjectCache:
             old = group_resources.get(ref.name)
             self._track_spec_change(old, resource)
             group_resources[ref.name] = resource
-            is_same = old is not None and _has_same_spec(old, resource)
-            was_unreserved = old is not None and old.status.unreserved_in_guest  # It decides about a takeover.
-            return set() if is_same and was_unreserved == resource.status.unreserved_in_guest else {ref.group}
+            find_hazard = kinds.resource_kind(resource).find_hazard  # It decides about a takeover.
+            is_same = old is not None and _has_same_spec(old, resource) and find_hazard(old) is find_hazard(resource)
+            return set() if is_same else {ref.group}
         if obj.WhichOneof("kind") == "monitor":
             self._monitors.setdefault(ref.group, {})[ref.name] = obj.monitor
             return {ref.group}

@@ -229,6 +229,7 @@ class GroupReporter:
             probing=condition.probing or None,
             running_jobs=condition.running_jobs,
             jobs_endless=condition.jobs_endless or None,
+            escaped=(resource.status.escaped if condition.escaped is None else condition.escaped) or None,
             refused=condition.refused or None,
             unreserved_in_guest=_is_unreserved_in_guest(resource, condition) or None,
             progress=condition.progress or None,

@@ -103,6 +103,8 @@ class LocalOperations:
                 obj, status = kinds.wrap(resource), pb.ResourceStatus()
                 if resource.status.unreserved_in_guest:  # It explains why this node does not take over.
                     status.unreserved_in_guest = True
+                if resource.status.escaped:
+                    status.escaped = True
                 if held is not None and phase:
                     condition = held.conditions.get(resource_name, ResourceCondition())
                     status.node, status.state = node, condition.state.value

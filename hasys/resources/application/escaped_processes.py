@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -11,15 +11,19 @@ import anyio
 
 from hasys.linux.cgroup import mount_point, parse_membership
 from hasys.linux.procfs import read_value
+from hasys.model.cgroup_path_validation import find_delegated_start
 from hasys.model.coded_messages import join_texts, msg
+from hasys.model.value_class import value_class
 from hasys.resources.application.cgroup import Cgroup, find_mount
-from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS, is_launching
+from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS, CommandSpec, is_launching
 from hasys.resources.driver import DriverContext, ResourceInstance
 from hasys.util import systemd
 from hasys.util.async_commands import run_abandonable
+from hasys.util.files import read_regular
 
 PROC = Path("/proc")
 MAX_LISTED = 3
+MAX_SCRIPT_BYTES = 256 << 10
 NODE_CGROUP_PATTERN = "/hasys.*"
 """The cgroups that some guard fences: this node's, or those of another node on this machine with a group of the same
 name.
@@ -28,11 +32,20 @@ _PF_EXITING, _PF_FORKNOEXEC = 0x4, 0x40
 """Flags in /proc/PID/stat: the process is exiting, and it has executed no program since its fork."""
 
 
-def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> str:
-    """Describe the processes that have escaped from the cgroup, or return "" if there are none.
+@value_class
+class Escape:
+    """What a fence may fail to kill."""
+
+    message: str = ""
+    is_evident: bool = False
+    """Whether the group must not count on a fence. A resource may just as well have no processes at all."""
+
+
+def find_escape(instance: ResourceInstance, cgroup: Cgroup, pipe: Path, command: CommandSpec | None = None) -> Escape:
+    """Look for the processes that ``command`` has started outside the cgroup. The call blocks.
 
     Processes are recognized by what they inherit: the environment that hasys sets, or the output ``pipe``. A process
-    that a daemon starts on request inherits neither.
+    that a daemon starts on request inherits neither, so only the command can reveal it.
     """
     mount = find_mount()
     external = tuple(f"/{os.path.relpath(path, mount)}" for path in cgroup.external_paths)
@@ -44,16 +57,42 @@ def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> 
         if not _is_under_any_pattern(location, (NODE_CGROUP_PATTERN, *external))
     ]
     if escaped:
-        return msg(
-            "application.escaped_processes",
-            "{processes}: add that cgroup to runsIn",
-            processes=join_texts(", ", escaped[:MAX_LISTED]),
+        listed = join_texts(", ", escaped[:MAX_LISTED])
+        return Escape(
+            msg("application.escaped_processes", "{processes}: add that cgroup to runsIn", processes=listed), True
         )
-    if not is_launch_pending and not cgroup.is_populated():
-        return msg(
+    is_empty = not is_launch_pending and not cgroup.is_populated()
+    if command and (delegation := find_delegation(command.argv, command.directory, cgroup, is_empty=is_empty)).message:
+        return delegation
+    if is_empty:
+        message = msg(
             "application.cgroup_empty",
             "its cgroup has no processes; if another service runs it (Docker, libvirt), add that cgroup to runsIn",
         )
+        return Escape(message, is_evident=bool(external))
+    return Escape()
+
+
+def find_delegation(argv: Sequence[str], directory: str, cgroup: Cgroup, *, is_empty: bool = False) -> Escape:
+    """Look for another manager in a command and in the scripts that it names. The call blocks."""
+    if cgroup.external_paths:
+        return Escape()
+    text = " ".join(argv)
+    paths = (Path(directory, word) for word in dict.fromkeys(re.findall(r"[^\s;&|'\"=]+", text)))
+    text = "\n".join([text, *map(_read_script, paths)])
+    if not (found := find_delegated_start(text, is_any_manager=is_empty)):
+        return Escape()
+    message = msg(
+        "application.started_by_manager", "'{command}' runs it in another cgroup: add that one to runsIn", command=found
+    )
+    return Escape(message, is_evident=True)
+
+
+def _read_script(path: Path) -> str:
+    with suppress(OSError, ValueError):
+        content = read_regular(path, MAX_SCRIPT_BYTES) if path.is_file() else b""
+        if content.startswith(b"#!") or path.suffix == ".sh":
+            return os.fsdecode(content)
     return ""
 
 

@@ -11,7 +11,7 @@ from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, process
 from hasys.resources.application.graceful_stop import signal_and_wait_for_exit
-from hasys.resources.application.process import Process
+from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, build_command
 from hasys.v1 import objects_pb2
 
@@ -35,6 +35,10 @@ class ForegroundService(Service):
         self._process: Process | None = None
         self._log_offset = 0
         """The size of the log in bytes when the process was started."""
+
+    @property
+    def start_command(self) -> CommandSpec:
+        return self._command
 
     def set_user(self, user: str) -> None:
         """Run the process as ``user`` from its next start on."""

@@ -99,6 +99,10 @@ class ScriptedService(Service):
         self._starting_since = 0.0
         self._probe = DiskProbe(paths.cgroup, unless_serving=True) if config.is_database else None
 
+    @property
+    def start_command(self) -> process.CommandSpec:
+        return build_command(self._config.start, self.paths)
+
     async def adopt(self) -> bool:
         record = self.paths.load_record()
         self._had_processes = self._has_program()

@@ -4,7 +4,6 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import ClassVar
 
 import anyio
 
@@ -14,9 +13,11 @@ from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
+from hasys.resources.application.escaped_processes import Escape, find_escape
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
 from hasys.resources.driver import FenceTarget, ResourceInstance, State, TemporaryError
+from hasys.util.async_commands import run_abandonable
 from hasys.v1 import objects_pb2
 
 
@@ -110,9 +111,6 @@ class ServicePaths:
 class Service(ABC):
     """A service that can be started, watched and stopped. Its methods must not be called concurrently."""
 
-    inherits_environment: ClassVar[bool] = True
-    """Whether hasys spawns the processes, so that they inherit its environment variables and output pipe."""
-
     def __init__(self, paths: ServicePaths) -> None:
         self.paths = paths
         self.started_at = -math.inf
@@ -145,6 +143,16 @@ class Service(ABC):
     @abstractmethod
     async def adopt(self) -> bool:
         """Return whether the service is already running under this epoch, from before this agent started."""
+
+    @property
+    def start_command(self) -> CommandSpec | None:
+        """The command from the manifest that starts the service, if it has one."""
+        return None
+
+    async def find_escape(self) -> Escape:
+        """Return what a fence could not kill of the running service."""
+        paths = self.paths
+        return await run_abandonable(find_escape, paths.instance, paths.cgroup, self.output_pipe, self.start_command)
 
     async def has_unfinished_start(self) -> bool:
         """Return whether an adopted service is still starting. :meth:`start` then waits for it."""

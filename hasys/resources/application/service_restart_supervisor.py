@@ -1,7 +1,7 @@
 """Supervise a service: start it, watch it, restart it in place, and eventually give up."""
 
 import hashlib
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -12,13 +12,19 @@ from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
-from hasys.resources.application import output_files
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
-from hasys.resources.application.escaped_processes import describe_escaped, protect_from_logouts
+from hasys.resources.application.escaped_processes import protect_from_logouts
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS
 from hasys.resources.application.service_interface import Service, ServiceExit, StartFailed
-from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
-from hasys.util.async_commands import run_abandonable
+from hasys.resources.driver import (
+    CgroupTarget,
+    Driver,
+    DriverContext,
+    FenceTarget,
+    PermanentError,
+    State,
+    TemporaryError,
+)
 from hasys.v1 import objects_pb2
 
 if TYPE_CHECKING:
@@ -337,15 +343,13 @@ class SupervisedDriver(Driver):
 
     async def _report_escaped_processes(self) -> None:
         """Report in advance any process that a fence could not kill."""
-        paths = self._service.paths
-        if not self._service.inherits_environment:
-            return
-        with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS):  # Reading /proc may block for a process whose disk hangs.
-            args = paths.instance, paths.cgroup, output_files.pipe_path(paths.output_file())
-            escaped = await run_abandonable(describe_escaped, *args)
-            if escaped and escaped != self._escaped:
-                self.context.record_event("NotFenceable", escaped)
-            self._escaped = escaped
+        # Reading /proc may block for a process whose disk hangs. The previous result then stays stored.
+        with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS), suppress(TemporaryError):
+            escape = await self._service.find_escape()
+            if escape.message and escape.message != self._escaped:
+                self.context.record_event("NotFenceable", escape.message)
+            self._escaped = escape.message
+            self.set_state(self.condition.state, self.condition.message, escaped=escape.is_evident)
 
 
 def command_fingerprint(message: Message) -> str:

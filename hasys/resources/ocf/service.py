@@ -18,6 +18,7 @@ from hasys.ocf.exit_codes import DEGRADED_CODES, ExitCode, Severity, severity_of
 from hasys.ocf.parameters import can_reload
 from hasys.resources.application import output_files, process
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS
+from hasys.resources.application.escaped_processes import Escape
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS, Process
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.driver import (
@@ -53,8 +54,6 @@ class OcfService(Service):
     action has succeeded. The guard does not release the group while the marker exists.
     """
 
-    inherits_environment = False  # This class searches for escaped processes itself.
-
     def __init__(self, context: DriverContext, resource: pb.OcfResource, paths: ServicePaths) -> None:
         super().__init__(paths)
         self.runner = ActionRunner(resource, paths)
@@ -63,6 +62,7 @@ class OcfService(Service):
         self._resource = resource
         self._escaped = ""
         """A description of the processes that a fence cannot kill."""
+        self._has_foreign_process = False
 
     @property
     def _record(self) -> InstanceRecord | None:
@@ -112,6 +112,7 @@ class OcfService(Service):
         assert isinstance(previous, OcfService)
         self.runner.metadata, self.runner.secrets = previous.runner.metadata, previous.runner.secrets
         self.status, self._escaped = previous.status, previous._escaped
+        self._has_foreign_process = previous._has_foreign_process
 
     async def is_running_unrecorded(self) -> bool:
         try:
@@ -195,6 +196,11 @@ class OcfService(Service):
         self.started_at = anyio.current_time()
         self.status = ServiceStatus(State.RUNNING, escaped)
 
+    async def find_escape(self) -> Escape:
+        """The start has reported the details. After a restart of the agent, only the marker is left of them."""
+        is_marked = is_process_agent(self._resource.spec.agent) and self.marker.path.exists()
+        return Escape(is_evident=self._has_foreign_process or is_marked)
+
     async def _collect_processes(self) -> str:
         """Move the service's processes into its cgroup. Return a warning if a fence will not reach all of them."""
         arguments = self._resource, await self.runner.load(), self.paths.cgroup
@@ -202,6 +208,7 @@ class OcfService(Service):
         # Reading /proc may block for a process whose disk hangs.
         with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS), suppress(OSError):
             foreign = await run_abandonable(processes.move_into_cgroup, *arguments)
+        self._has_foreign_process = bool(foreign)
         if not is_process_agent(self._resource.spec.agent):
             return ""
         if foreign:

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import anyio
 
+from hasys.resources.application.escaped_processes import Escape
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths
 from hasys.resources.disk_threads import DiskThreadPool
 from hasys.resources.postgresql import control_data
@@ -35,7 +36,8 @@ _STANDALONE_SETTINGS = {
 class DrillClone(Service):
     """The PostgreSQL server of a drill. ``name`` is the cluster name from the manifest."""
 
-    inherits_environment = False
+    async def find_escape(self) -> Escape:
+        return Escape()
 
     def __init__(self, paths: ServicePaths, name: str) -> None:
         super().__init__(paths)

@@ -27,6 +27,7 @@ from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.log_format import redact_log
 from hasys.model.unit_status import UnitStatus
 from hasys.resources.application.cgroup import CompositeCgroup
+from hasys.resources.application.escaped_processes import Escape, find_delegation
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
@@ -53,6 +54,7 @@ from hasys.resources.systemd_unit.systemctl import (
     Systemctl,
 )
 from hasys.util import systemd
+from hasys.util.async_commands import run_abandonable
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.v1 import objects_pb2
 
@@ -92,8 +94,6 @@ def create_systemd_unit_driver(
 class SystemdService(Service):
     """A service that is controlled through ``systemctl``. If systemd does not answer, its cgroup is consulted."""
 
-    inherits_environment = False
-
     def __init__(
         self,
         paths: ServicePaths,
@@ -124,6 +124,7 @@ class SystemdService(Service):
         self._triggers: Sequence[UnitStatus] = ()
         self._dependencies = dependencies.DependencyWatch(systemctl, spec.unit)
         self._has_started_dependents = False
+        self._start_lines = ""
         self._risks = ""
         """The risks that the last event reported."""
         self._needs_reload = False
@@ -139,6 +140,11 @@ class SystemdService(Service):
             return (await self._query_unit()).is_active
         except TemporaryError:  # No process is left that could be stopped.
             return False
+
+    async def find_escape(self) -> Escape:
+        """The processes of a unit inherit nothing from hasys."""
+        lines = self._start_lines or (await self._query_unit())["ExecStart"]
+        return await run_abandonable(find_delegation, [lines], "/", self.paths.cgroup)
 
     async def is_running_unrecorded(self) -> bool:
         if self._systemctl.availability_error():
@@ -476,7 +482,9 @@ class SystemdService(Service):
 
     async def _query_unit(self, timeout: float = QUERY_TIMEOUT_SECONDS) -> UnitStatus:
         """Return the status of the unit. Raise ``TemporaryError`` on failure."""
-        return (await self._systemctl.show(self._unit, timeout=timeout))[0]
+        status = (await self._systemctl.show(self._unit, timeout=timeout))[0]
+        self._start_lines = status["ExecStart"]
+        return status
 
     # ------------------------------------------------------------------------------------------------ stop
 

@@ -36,6 +36,7 @@ PROPERTIES = (
     "RemainAfterExit", "Restart", "Slice", "ControlGroup", "UnitFileState", "TriggeredBy", "ConsistsOf", "BoundBy",
     "RequiredBy", "DropInPaths", "RequisiteOf", "Requires", "Requisite", "BindsTo", "PartOf", "InvocationID",
     "NotifyAccess", "StatusText", "MainPID", "ControlPID", "TimeoutStartUSec", "TimeoutStopUSec", "User",
+    "ExecStart",
 )  # fmt: skip
 
 

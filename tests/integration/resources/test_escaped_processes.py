@@ -9,7 +9,8 @@ import pytest
 
 from hasys.resources.application import escaped_processes as module
 from hasys.resources.application.cgroup import CompositeCgroup
-from hasys.resources.application.escaped_processes import describe_escaped
+from hasys.resources.application.escaped_processes import find_escape
+from hasys.resources.application.process import CommandSpec
 from hasys.resources.driver import ResourceInstance
 from tests.proofs import proves
 from tests.support.messages import english, has_message
@@ -46,7 +47,7 @@ def make_cgroup(root: Path, *external: str, populated: bool = True) -> Composite
 
 
 def test_escaped_process_is_reported_with_its_cgroup(cgroup_root: Path, escaped_pid: int) -> None:
-    message = describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe"))
+    message = find_escape(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")).message
     assert message == english(
         "application.escaped_processes",
         processes=english(
@@ -57,12 +58,12 @@ def test_escaped_process_is_reported_with_its_cgroup(cgroup_root: Path, escaped_
 
 @pytest.mark.parametrize("pattern", ["machine.slice/guest1.scope", "machine.slice/guest*"])
 def test_process_in_cgroup_listed_in_runs_in_is_not_reported(cgroup_root: Path, escaped_pid: int, pattern: str) -> None:
-    assert describe_escaped(INSTANCE, make_cgroup(cgroup_root, pattern), Path("/no/pipe")) == ""
+    assert find_escape(INSTANCE, make_cgroup(cgroup_root, pattern), Path("/no/pipe")).message == ""
 
 
 def test_empty_cgroup_without_escaped_process_hints_at_external_daemon(cgroup_root: Path) -> None:
     assert has_message(
-        describe_escaped(INSTANCE, make_cgroup(cgroup_root, populated=False), Path("/no/pipe")),
+        find_escape(INSTANCE, make_cgroup(cgroup_root, populated=False), Path("/no/pipe")).message,
         "application.cgroup_empty",
     )
 
@@ -84,7 +85,7 @@ def test_process_of_another_node_on_same_machine_is_not_reported(
     cgroup_root: Path, escaped_pid: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "_cgroup_of", lambda directory: "/hasys.shop-n1/groups/web/vm")
-    assert describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")) == ""
+    assert find_escape(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")).message == ""
 
 
 def test_process_that_exits_during_the_search_is_not_reported(
@@ -96,7 +97,7 @@ def test_process_that_exits_during_the_search_is_not_reported(
         return "/"
 
     monkeypatch.setattr(module, "_cgroup_of", exit_and_read_as_version_1)
-    assert describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")) == ""
+    assert find_escape(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")).message == ""
 
 
 @pytest.mark.parametrize(("page_faults", "is_reported"), [(0, False), (17, True)])
@@ -110,4 +111,33 @@ def test_forked_child_in_root_cgroup_is_reported_only_once_it_has_run(
     (child / "cgroup").write_text("0::/\n")
     (child / "stat").write_text(f"{child.name} (sh) R 1 1 1 0 -1 4194368 {page_faults} 0 0 0 0 0\n")
     monkeypatch.setattr(module, "PROC", child.parent)
-    assert bool(describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe"))) == is_reported
+    assert bool(find_escape(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")).message) == is_reported
+
+
+def test_escaped_process_and_empty_runs_in_are_evident(cgroup_root: Path, request: pytest.FixtureRequest) -> None:
+    assert find_escape(INSTANCE, make_cgroup(cgroup_root / "a", "web.slice/x", populated=False), Path("/no")).is_evident
+    request.getfixturevalue("escaped_pid")
+    assert find_escape(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe")).is_evident
+
+
+@pytest.mark.parametrize(
+    ("line", "populated", "is_evident"),
+    [
+        ("docker start web", True, True),
+        ("cd /srv && /usr/bin/docker compose -f a.yaml up -d", False, True),
+        ("virsh -c qemu:///system start vm", True, True),
+        ("virsh create vm.xml", False, True),
+        ("systemctl start app", False, True),
+        ("systemctl start rpcbind; appd", True, False),
+        ("podman start web", True, False),
+        ("docker exec db app start; docker create web", True, False),
+        ("# docker start web", True, False),
+        ("iptables-restore /etc/rules", False, False),
+    ],
+)
+def test_script_reveals_another_manager(cgroup_root: Path, line: str, populated: bool, is_evident: bool) -> None:
+    (cgroup_root / "start").write_text(f"#!/bin/sh\n{line}\n")
+    command = CommandSpec(("su", "-c", "./start now"), directory=str(cgroup_root))
+    escape = find_escape(INSTANCE, make_cgroup(cgroup_root, populated=populated), Path("/no/pipe"), command)
+    assert escape.is_evident == is_evident
+    assert not find_escape(INSTANCE, make_cgroup(cgroup_root / "b", "web.slice/x"), Path("/no"), command).is_evident

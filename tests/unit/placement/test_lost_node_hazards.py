@@ -34,6 +34,10 @@ def ocf(agent: str, **parameters: str) -> pb.OcfResource:
     return pb.OcfResource(metadata={"name": "data", "group": "db"}, spec=spec, status=RUNNING)
 
 
+def escaped(kind: type[pb.Application | pb.SystemdUnit | pb.OcfResource], **spec: str) -> Resource:
+    return kind(metadata={"name": "data", "group": "db"}, spec=spec, status={**RUNNING, "escaped": True})
+
+
 def view_of(resource: Resource, **active: object) -> ClusterView:
     nodes = {name: make_node(name, NOW, state=NodeState.READY) for name in ("n1", "n2", "n3")}
     nodes["n1"] = with_changes(nodes["n1"], **active)
@@ -59,6 +63,9 @@ def view_of(resource: Resource, **active: object) -> ClusterView:
         (ocf("heartbeat:Filesystem", device="/dev/sdb", directory="/srv/data", fstype="xfs"), Hazard.NONE),
         (ocf("heartbeat:Filesystem", device="nas:/data", directory="/srv", fstype="nfs"), Hazard.NONE),
         (ocf("heartbeat:nginx"), Hazard.NONE),
+        (ocf("heartbeat:IPaddr2"), Hazard.HANG),
+        (escaped(pb.OcfResource, agent="ocf:heartbeat:nginx"), Hazard.HANG),
+        (escaped(pb.SystemdUnit), Hazard.ESCAPE),
     ],
 )
 def test_hazard_of_a_stored_resource(resource: Resource, hazard: Hazard) -> None:
@@ -71,6 +78,8 @@ def test_hazard_of_a_stored_resource(resource: Resource, hazard: Hazard) -> None
         (disk(), {}, "placement.hazard_acceptance"),
         (disk(), {"watchdog": 10.0}, "placement.hazard_without_reservation"),
         (disk(), {"fencing": Fencing("fence_virsh")}, ""),
+        (escaped(pb.Application), {"watchdog": 10.0}, "placement.hazard_outside_fence"),
+        (escaped(pb.Application), {"fencing": Fencing("fence_virsh")}, ""),
         (ocf("heartbeat:mdraid"), {}, "placement.hazard_without_watchdog"),
         (ocf("heartbeat:mdraid"), {"watchdog": 10.0}, ""),
         (ocf("heartbeat:mdraid"), {"fencing": Fencing("fence_virsh")}, ""),

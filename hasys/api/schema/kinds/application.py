@@ -1,11 +1,17 @@
 """The Application kind: a program that runs in the foreground or is controlled by scripts."""
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole, format_argv
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, Ref, ResourceKind, RestartRole, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.cgroup_path_validation import find_delegated_start
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.schema.field_rules import Problem
+    from hasys.api.schema.post_apply_state_checks import PendingState
 
 
 def _start_duration(application: pb.Application) -> float:
@@ -28,6 +34,27 @@ def _check_spec(application: pb.Application) -> Iterator[tuple[str, str]]:
         yield "spec.status", msg("validation.quiesce_without_status", "is missing: add it, or remove quiesce")
 
 
+def check_start_is_fenced(ref: Ref, resource: pb.Application | pb.Database, state: PendingState) -> Iterator[Problem]:
+    """A start that is stored or comes from a backup is accepted. Its group does not fail over by itself."""
+
+    def find_unfenced(each: pb.Application | pb.Database) -> str:
+        spec = each.spec
+        command = spec.start if isinstance(spec, pb.DatabaseSpec) else spec.run.command or spec.start.command
+        return "" if spec.runs_in else find_delegated_start(" ".join(command))
+
+    if not (command := find_unfenced(resource)) or state.is_being_restored(ref.group):
+        return
+    stored = state.stored.get(ref) or pb.Object()
+    if not find_unfenced(stored.database if isinstance(resource, pb.Database) else stored.application):
+        message = msg(
+            "validation.start_outside_fence",
+            "is missing: a fence could not kill what '{command}' starts, so two nodes could run it; name its cgroup, "
+            "or use the module docker or kvm",
+            command=command,
+        )
+        yield "spec.runsIn", message
+
+
 KIND = ResourceKind[pb.Application](
     name="Application",
     field="application",
@@ -36,6 +63,7 @@ KIND = ResourceKind[pb.Application](
     message=pb.Application,
     editable=("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", "checkInterval", "restart"),
     check_spec=_check_spec,
+    check_in_state=check_start_is_fenced,
     start_duration=_start_duration,
     quiesce=lambda resource: resource.spec.quiesce if resource.spec.HasField("quiesce") else None,
     drill=lambda resource: resource.spec.drill if resource.spec.HasField("drill") else None,

@@ -198,7 +198,9 @@ class ResourceKind[ResourceT: Resource](Kind):
     """Return whether the guard cannot undo all that the resource does, so that a lost node should be reset."""
     mounts_shared_storage: Callable[[ResourceT], bool] = lambda resource: False
     """Return whether the resource mounts a block device to which the next node would write too."""
-    find_hazard: Callable[[ResourceT], Hazard] = lambda resource: Hazard.NONE
+    find_hazard: Callable[[ResourceT], Hazard] = lambda resource: (
+        Hazard.ESCAPE if resource.status.escaped else Hazard.NONE
+    )
     """Return how the resource can damage data from a lost node. The result may depend on its status."""
     shared_device: Callable[[ResourceT], str] | None = None
     """For a disk that all nodes reach, return its device."""

@@ -1,5 +1,6 @@
 """The Database kind: a database server that commands start, stop and check."""
 
+from hasys.api.schema.kinds.application import check_start_is_fenced
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, RestartRole, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import msg
@@ -12,6 +13,7 @@ KIND = ResourceKind[pb.Database](
     aliases=("db", "dbs"),
     message=pb.Database,
     farm_obstacle=msg("validation.farm_database", "every node would start it with its own data"),
+    check_in_state=check_start_is_fenced,
     editable=("startTimeout", "stopTimeout", "statusTimeout", "checkInterval", "restart"),
     start_duration=lambda database: duration_field_seconds(database.spec, "start_timeout"),
     can_freeze=lambda resource: True,

@@ -43,6 +43,10 @@ STORAGE_AGENTS = frozenset((
 """The agents that provide the disks on which later resources have their data."""
 GUEST_AGENTS = frozenset(("VirtualDomain", "Xen", "docker", "docker-compose", "lxc", "podman"))
 """The agents whose service writes from outside the resource's cgroup."""
+_UNFENCED_AGENTS = (
+    STORAGE_AGENTS | GUEST_AGENTS | ADDRESS_AGENTS | {"ManageRAID", "ManageVE", "VIPArip", "rkt", "vmware"}
+)
+"""The agents whose resource keeps writing, or answering clients, after a fence."""
 _SHAREABLE_FILE_SYSTEMS = ("cifs", "glusterfs", "ceph", "nfs", "nfs4", "none", "smbfs", "tmpfs")
 """The types that two nodes may have mounted at once. A bind mount has the type none."""
 _STANDARD_PROVIDERS = ("ocf:heartbeat:", "ocf:pacemaker:")
@@ -159,7 +163,9 @@ def _find_hazard(resource: pb.OcfResource) -> Hazard:
         is_safe = find_mount(spec) or spec.parameters.get("fstype") in _SHAREABLE_FILE_SYSTEMS
         return Hazard.NONE if is_safe else Hazard.HANG
     is_unknown = not spec.agent.startswith(_STANDARD_PROVIDERS)
-    return Hazard.HANG if is_unknown or is_standard_agent(spec.agent, STORAGE_AGENTS | GUEST_AGENTS) else Hazard.NONE
+    # The guard waits for the stop action of an escaped program, so a watchdog is sufficient.
+    is_outside = resource.status.escaped or is_standard_agent(spec.agent, _UNFENCED_AGENTS)
+    return Hazard.HANG if is_unknown or is_outside else Hazard.NONE
 
 
 def _restart_role(resource: pb.OcfResource) -> RestartRole:

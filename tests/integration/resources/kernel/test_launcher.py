@@ -10,7 +10,7 @@ import pytest
 from hasys.linux.procfs import stat
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
-from hasys.resources.application.escaped_processes import describe_escaped
+from hasys.resources.application.escaped_processes import find_escape
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.driver import ResourceInstance
 from tests.support.messages import has_message
@@ -60,9 +60,9 @@ async def test_process_of_another_cgroup_is_not_adopted(cgroup: Cgroup, launcher
 
 
 async def test_launcher_counts_neither_as_escaped_nor_as_missing(cgroup: Cgroup, launcher: Process) -> None:
-    assert describe_escaped(INSTANCE, cgroup, NO_PIPE) == ""
+    assert find_escape(INSTANCE, cgroup, NO_PIPE).message == ""
 
 
 async def test_launcher_of_another_node_on_same_machine_is_ignored(cgroup: Cgroup, launcher: Process) -> None:
     other = Cgroup(cgroup.path.with_name("other"))
-    assert has_message(describe_escaped(INSTANCE, other, NO_PIPE), "application.cgroup_empty")
+    assert has_message(find_escape(INSTANCE, other, NO_PIPE).message, "application.cgroup_empty")

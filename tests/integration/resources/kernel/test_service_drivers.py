@@ -62,6 +62,15 @@ def command_driver(
     return CommandDriver(context, spec, paths)
 
 
+@pytest.mark.parametrize(("undo", "is_escaped"), [("true", True), ("", False)])
+async def test_command_that_leaves_a_guest_to_its_undo_has_escaped(
+    harness: DriverHarness, undo: str, is_escaped: bool
+) -> None:
+    driver = command_driver(harness, "virsh() { :; }; virsh start guest", undo)
+    async with running(driver):
+        assert (driver.condition.state, driver.condition.escaped) == (State.RUNNING, is_escaped)
+
+
 async def test_command_runs_once_per_epoch_despite_agent_restart(harness: DriverHarness) -> None:
     for _ in range(2):
         driver = command_driver(harness, "echo ran >>said; echo done")
