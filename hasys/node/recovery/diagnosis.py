@@ -76,12 +76,28 @@ def diagnose(situation: Situation, request: Request) -> Plan:
         split_brain.diagnose_sites(status, situation.rival_status, request, plan)
     else:
         _Diagnosis(situation, status, request, plan).run()
+    plan.findings += _describe_pending_choices(status, request) if status else ()
     if situation.isolation and any(risk.kind is RiskKind.NODE_OFF for risk in plan.risks):
         plan.steps, plan.expected = [], []
         plan.obstacles.append(situation.isolation)
     plan.steps = [_add_data_times(step, situation) for step in dict.fromkeys(plan.steps)]
     plan.expected = [_add_data_times(step, situation) for step in plan.expected]
     return plan
+
+
+def _describe_pending_choices(status: api.StatusResponse, request: Request) -> list[str]:
+    """No step brings these writes back, because only a person can tell which side matters."""
+    return [
+        msg(
+            "recover.choice_pending",
+            "{group}: acknowledged writes of {names} are out of service until you choose a side; run 'hasys data "
+            "quarantine resolve {group}'",
+            group=group.name,
+            names=", ".join(sorted({writes.node for writes in group.diverged_writes})),
+        )
+        for group in status.groups
+        if group.diverged_writes and request.group in ("", group.name)
+    ]
 
 
 def _add_data_times(step: Step, situation: Situation) -> Step:

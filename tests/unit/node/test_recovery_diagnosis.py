@@ -514,3 +514,12 @@ def test_no_takeover_begins_if_the_group_could_not_start_afterwards(action: Acti
     plan = diagnosis.diagnose(alone(action, lost_networks={"web": "no carrier"}), ALL)
     assert (plan.steps, plan.obstacles) == ([], ["web: no carrier"])
     assert diagnosis.diagnose(alone(action, lost_networks={"other": "no carrier"}), ALL).steps
+
+
+@pytest.mark.parametrize(("group", "is_named"), [("", True), ("web", True), ("other", False)])
+def test_pending_choice_about_diverged_writes_is_named(group: str, is_named: bool) -> None:
+    situation = cluster("Running", diverged_writes=[{"node": "n2", "resources": ["db"], "commits": 3}])
+    situation.status.groups.add(name="other", phase="Running")
+    plan = diagnosis.diagnose(situation, Request(group))
+    assert any(has_message(line, "recover.choice_pending", group="web") for line in plan.findings) == is_named
+    assert plan.steps == plan.obstacles == []
