@@ -410,6 +410,15 @@ def test_new_node_without_the_link_to_the_disk_is_refused(cluster: ProtectionClu
         cluster.open_session(User()).run(lambda client: take_over_on(client, "n2", GROUP))
 
 
+def test_group_that_was_created_since_the_plan_is_left_alone(cluster: ProtectionCluster) -> None:
+    session = cluster.open_session(User())
+    plan = plan_module(session)
+    protect(cluster.open_session(User()))
+    with pytest.raises(Refused, match=pattern("protect.group_exists")):
+        create_from_module(session, NEW_GROUP, plan, None, lambda plan: None)
+    assert cluster.settle() == PROTECTED
+
+
 def test_provisional_plan_is_replaced_after_the_preparation(cluster: ProtectionCluster) -> None:
     def plan_again() -> InstallPlan:
         assert "start-preparation" in str(user.changes)

@@ -16,6 +16,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.new_services import replicated_postgresql, shared_disk_postgresql
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import group_manifest
 from tests.support.cli.simulated_cluster import SimulatedCluster
 from tests.support.cli.simulated_nodes import exited
 from tests.support.messages import has_message, pattern
@@ -125,3 +126,23 @@ def test_initial_password_is_not_on_any_command_line(monkeypatch: pytest.MonkeyP
     )
     assert password not in " ".join(recorded_args)
     assert matches_password(recorded_args[-1].split("'")[1], password)
+
+
+@pytest.mark.parametrize(
+    ("existing", "arguments"),
+    [
+        ("db", ("postgresql", "--address", "192.0.2.9/24", "--apply")),
+        ("db", ("postgresql", "--disk", "/dev/null", "--address", "192.0.2.9/24")),
+        ("db-read", ("postgresql", "--address", "192.0.2.9/24", "--read-address", "192.0.2.8/24")),
+        ("data", ("directory", "/srv/files")),
+    ],
+)
+def test_existing_group_is_not_replaced(
+    hasys: Run, simulated: SimulatedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+    existing: str, arguments: tuple[str, ...],
+) -> None:  # fmt: skip
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    simulated.apply(group_manifest(existing))
+    result = hasys("new", *arguments, "--save-to", tmp_path / "new.yaml")
+    assert has_message(result.stderr, "cli_new.group_exists", group=existing)
+    assert (result.exit_code, (tmp_path / "new.yaml").exists()) == (1, False)

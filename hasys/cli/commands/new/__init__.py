@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from hasys.api.schema.string_formats import check_label as label_fault
+from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
@@ -100,6 +101,7 @@ def postgresql(
     file = out or Path(f"{group}.yaml")
     if file.exists():
         raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --save-to", path=file))
+    _require_new_groups(group, *([f"{group}-read"] if read_address else []))
     if device is not None:
         if cluster or alone or read_address or elsewhere:
             raise click.UsageError(
@@ -240,6 +242,7 @@ def new_directory(
         raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --save-to", path=file))
     if elsewhere and not address:
         raise click.UsageError(msg("cli_new.site_address_needs_address", "--site-address requires --address"))
+    _require_new_groups(group)
     directories.prepare(
         path,
         unit,
@@ -251,3 +254,12 @@ def new_directory(
         files,
         write_back,
     )
+
+
+def _require_new_groups(*names: str) -> None:
+    """Applying the manifest would replace the settings and the resources of a group with the same name."""
+    for obj in run_with_client(lambda cluster: cluster.list("Group")).objects:
+        if (name := obj.group.metadata.name) in names:
+            raise Refused(
+                msg("cli_new.group_exists", "group {group} already exists; choose another --group", group=name)
+            )

@@ -148,6 +148,11 @@ async def check_not_protected(cluster: Client, unit: str, group: str = "", datab
                 group=owner,
             )
         )
+    await require_new_group(cluster, group)
+
+
+async def require_new_group(cluster: Client, group: str) -> None:
+    """Raise :class:`Refused` if the group exists."""
     if any(obj.group.metadata.name == group for obj in (await cluster.list("Group")).objects):
         raise Refused(
             msg(

@@ -11,7 +11,7 @@ from hasys.features.protect.workflow.procedures.rollback import apply_or_roll_ba
 from hasys.features.protect.workflow.procedures.session import Session
 from hasys.features.protect.workflow.procedures.standbys import Standbys
 from hasys.features.protect.workflow.procedures.verification import ProofPlan, verify
-from hasys.features.protect.workflow.protect import ProtectPlan, execute_protect
+from hasys.features.protect.workflow.protect import ProtectPlan, execute_protect, require_new_group
 from hasys.model.scheduled_jobs import JobPlan
 from hasys.model.service_protection import Listener, ServiceProfile
 from hasys.workflows.installation.modules import InstallPlan, execute_install
@@ -82,6 +82,8 @@ def create_from_module(
 
 def _prepare_standbys(session: Session, group: NewGroup, nodes: Sequence[str]) -> None:
     group.standbys.prepare(session)
+    # Someone may have taken the name since the plan. A takeover would replace that group, and a rollback delete it.
+    session.run(lambda cluster: require_new_group(cluster, group.name))
     if group.profile.data_links:  # The preparation may have been skipped, or have failed with only a warning.
         session.run(lambda cluster: check_links(cluster, nodes, group.profile.data_links))
 
