@@ -152,6 +152,8 @@ class ConfigFileDriver(Driver):
                         path=self._spec.path,
                     )
                 )
+            if not self._spec.mode:  # The next node would also create the file with mode 0644.
+                await self._in_thread(self._file.require_public)
             await self._save_to_store(snapshot.content)
             return ""
         action = choose_sync_action(snapshot.digest, snapshot.written_digest, digest(desired))

@@ -101,6 +101,19 @@ class ManagedFile:
         """The path with symbolic links resolved. On Debian /etc/mysql/my.cnf is a link, and it must remain one."""
         return Path(os.path.realpath(self._configured_path))
 
+    def require_public(self) -> None:
+        """Refuse a file that other users cannot read. The store would show it to more people than its mode does."""
+        with suppress(OSError):
+            if not self.path.stat().st_mode & stat.S_IROTH:
+                raise PermanentError(
+                    msg(
+                        "config_file.private",
+                        "{path} is private, but every user who can view the group could read it as a ConfigFile; "
+                        "replicate its directory instead, or if it has no secret, run 'chmod o+r' on it",
+                        path=self._configured_path,
+                    )
+                )
+
     def read_stat_signature(self) -> FileSignature | None:
         """Return the inode, mtime and size by which a change is detected, or None if the file does not exist."""
         return signature(self._configured_path)

@@ -35,10 +35,10 @@ def test_trailing_slash_relative_path_and_symlink_resolve_to_directory(
 
 @pytest.fixture
 def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return the directory of a fake server, which has the directory ``data`` and the private file ``app.conf``."""
+    """Return the directory of a fake server, which has the directory ``data`` and the file ``app.conf``."""
     (tmp_path / "data").mkdir()
-    (tmp_path / "app.conf").write_text("password = 1\n")
-    (tmp_path / "app.conf").chmod(0o640)
+    (tmp_path / "app.conf").write_text("port = 1\n")
+    (tmp_path / "app.conf").chmod(0o664)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(directory, "local_node_name", lambda: "n1")
     monkeypatch.setattr(directory, "run_with_client", lambda action: ["n1", "n2"])
@@ -47,18 +47,21 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize("path", ["data", "app.conf"])
-def test_single_file_gets_a_config_file_with_its_permissions_before_the_service(
-    server: Path, path: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_single_file_gets_a_config_file_with_its_permissions_before_the_service(server: Path, path: str) -> None:
     exclude = ["*.pid", "임시"] if path == "data" else []
     directory.prepare(path, "app.service", None, "app", server / "app.yaml", (), exclude, ["app.conf"])
     text = (server / "app.yaml").read_text().replace(str(server), "/srv")
     _, *directories, file, unit = load([("f", text)]).objects
     assert [list(obj.replicated_directory.spec.exclude) for obj in directories] == ([exclude] if exclude else [])
     spec = file.config_file.spec
-    assert (spec.path, spec.owner, spec.mode) == ("/srv/app.conf", (server / "app.conf").owner(), "0640")
+    assert (spec.path, spec.owner, spec.mode) == ("/srv/app.conf", (server / "app.conf").owner(), "0664")
     assert unit.systemd_unit.spec.after == ["app-data", "app-file1"][-1 - len(directories) :]
-    assert has_message(capsys.readouterr().out, "cli_new.private_file")
+
+
+def test_private_file_is_refused(server: Path) -> None:
+    (server / "app.conf").chmod(0o640)
+    with pytest.raises(HasysError, match=pattern("config_file.private")):
+        directory.prepare("data", "", None, "app", server / "app.yaml", file_paths=["app.conf"])
 
 
 def test_write_back_is_set_for_a_directory_and_refused_for_a_file(server: Path) -> None:

@@ -346,3 +346,13 @@ async def test_start_changes_nothing_in_a_file_that_is_current(
         monkeypatch.setattr(os, call, lambda *args: changes.append(args))
     driver = await store.run_driver(2)
     assert (driver.condition.state, changes) == (State.RUNNING, [])
+
+
+@pytest.mark.parametrize(("mode", "state"), [("", State.FAILED), ("0600", State.RUNNING)])
+async def test_private_file_is_not_published_by_default(store: FakeStore, mode: str, state: State) -> None:
+    store.path.write_text("password = 1\n")
+    store.path.chmod(0o600)
+    store.object.spec.mode = mode
+    condition = (await store.run_driver()).condition
+    assert (condition.state, bool(store.object.spec.content)) == (state, bool(mode))
+    assert has_message(condition.message, "config_file.private") == (not mode)

@@ -1,7 +1,6 @@
 """Set up a directory that is replicated to every server, and write the manifest of the group that uses it."""
 
 import os
-import stat
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -94,16 +93,6 @@ def prepare(
             names=", ".join(nodes[1:]),
         )
     )
-    for single in files:
-        if not single.mode & stat.S_IROTH:
-            echo(
-                msg(
-                    "cli_new.private_file",
-                    "  {path} is private, but every hasys user who can view group {group} will see its content",
-                    path=single.path,
-                    group=group,
-                )
-            )
     if path and os.path.abspath(given_path) != path:
         echo(
             msg(
@@ -138,6 +127,7 @@ def _inspect_file(path: str, directory: str) -> SingleFile:
     if content is None:
         raise Refused(msg("cli_new.file_missing", "{path} does not exist on this server", path=path))
     to_stored_text(path, content)
+    ManagedFile(path).require_public()
     try:
         return SingleFile(path, Path(path).owner(), Path(path).group(), Path(path).stat().st_mode & 0o777)
     except KeyError:
