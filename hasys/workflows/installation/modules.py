@@ -2,7 +2,7 @@
 
 import asyncio
 import shlex
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from itertools import product
@@ -41,15 +41,6 @@ if TYPE_CHECKING:
 READY_TIMEOUT_SECONDS = 60
 """The timeout for each readiness command on a server. Such a command may have to start a daemon."""
 
-_ADDRESS_FREE_COMMAND = (
-    "bash", "-c",
-    'ip neigh flush to "$0"; echo >"/dev/udp/$0/9"; sleep 1;'
-    ' ! { ip -o address show to "$0"; ip neigh show to "$0"; } | grep -E "inet|lladdr"',
-)  # fmt: skip
-"""Fails if a host has the address that is appended as an argument.
-
-Sending a packet makes that host reveal its MAC address.
-"""
 _WAIT_UNTIL_WRITABLE_COMMAND = ("sh", "-c", 'for n in $(seq 300); do [ ! -w "$0" ] || break; sleep 0.1; done')
 """Waits until the directory that is appended as an argument is writable, for at most 30 s.
 
@@ -159,8 +150,6 @@ async def plan_install(
     values = dict(values)
     addresses = await _resolve_addresses(cluster, definition, values, nodes, site_addresses)
     requirements = render_requirements(definition, values, group)
-    if not is_upgrade:
-        requirements |= _address_conflict_checks(definition, values, addresses)
     checked = nodes[:1] if is_provisional else nodes
     await check_server_requirements(cluster, checked, requirements, READY_TIMEOUT_SECONDS)
     stored = await upgrade.fetch_stored_group(cluster, group) if is_upgrade else None
@@ -508,30 +497,6 @@ async def _resolve_addresses(
     if site_addresses:
         values[SITE_ADDRESS_KEY] = " ".join(site_addresses)
     return await resolve_addresses(cluster, nodes, parse_virtual_address(address), site_addresses)
-
-
-def _address_conflict_checks(
-    definition: Module, values: Mapping[str, str], addresses: GroupAddresses | None
-) -> dict[str, str]:
-    hosts = [values.get(item.name, "").partition("/")[0] for item in definition.parameters if item.type == "address"]
-    hosts += [str(item.ip) for item in addresses.site_addresses.values()] if addresses is not None else []
-    return address_conflict_checks(hosts)
-
-
-def address_conflict_checks(hosts: Iterable[str]) -> dict[str, str]:
-    """Return commands that check that no machine uses these addresses, each with its error message.
-
-    Such a machine would lose its connections, and clients would reach either it or the group.
-    """
-    return {
-        shlex.join([*_ADDRESS_FREE_COMMAND, host]): msg(
-            "module_install.address_in_use",
-            "{address} is already in use; choose a free address, or remove it from the machine that has it",
-            address=host,
-        )
-        for host in hosts
-        if host
-    }
 
 
 def load_manifest(definition: Module, text: str) -> Manifests:

@@ -233,8 +233,8 @@ def test_install_without_confirmation_runs_only_preflight_checks_on_servers(
 ) -> None:
     hasys(*INSTALL_MARIADB)
     assert {node for node, _ in server_commands()} == {"n1", "n2"}
-    # The check whether the address is in use.
-    assert any(command.endswith(" 192.0.2.9") for _, command in server_commands())
+    # Only the probe of the cluster can tell proxy ARP from a machine that has the address.
+    assert not any(command.endswith(" 192.0.2.9") for _, command in server_commands())
     assert not any("disable" in command for _, command in server_commands())
 
 

@@ -24,7 +24,7 @@ STOP_SECONDS = 2.0
 """A stop is slower than the other steps, so a rollback that does not wait for it overtakes it."""
 BOOT_SECONDS = 5.0
 _QUERY = re.compile(
-    r"^(test|stat) |command -v|is-active|is-enabled|ip neigh|grep -rn|\.service (bind|networking)$"
+    r"^(test|stat) |command -v|is-active|is-enabled|grep -rn|\.service (bind|networking)$"
     r"|^hasys node \w+ (check|sample-files|load|used|state|sockets|manager-check|copied-holds)\b| upgrade check"
     r"|^hasys node service (offer|withdraw-offer|plan-preparation) "
     r"|^hasys node (backups (list|open)|backup-setup (inspect|has-mark|create-key|export-secrets)) "

@@ -47,7 +47,7 @@ from hasys.model.service_protection import (
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import manager_protection
-from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
+from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS
 from hasys.workflows.installation.rollback import Undo, find_group
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.new_services.directory import allows_split_brain
@@ -55,7 +55,7 @@ from hasys.workflows.node_calls import (
     call_step,
     reachable_servers,
 )
-from hasys.workflows.node_selection import check_server_requirements, eligible_nodes
+from hasys.workflows.node_selection import eligible_nodes
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.tracking import find_interrupted, track_command, wait_for_abandoned_steps
@@ -208,9 +208,6 @@ async def plan_protect(
     )
     for text in (manifest, trial):
         await check_manifests(cluster, load_manifest(text))
-    if addresses is not None:
-        hosts = [str(item.ip) for item in (addresses.address, *addresses.site_addresses.values())]
-        await check_server_requirements(cluster, nodes, address_conflict_checks(hosts), READY_TIMEOUT_SECONDS)
     return ProtectPlan(profile, group, nodes, addresses, manifest, trial)
 
 
