@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.features.protect.steps.proof import mosquitto_durability, risky_settings
+from hasys.features.protect.steps.proof import firebird_durability, mosquitto_durability, risky_settings
 from hasys.features.protect.steps.proof.redis_durability import Server, check_redis
 from hasys.features.protect.steps.proof.setting_changes import (
     FileEdit,
@@ -160,6 +160,7 @@ def test_risk_stays_if_the_change_would_not_apply_on_every_node(redis: Redis) ->
         list(check_redis("redis.service", "", [redis.client.endpoint], [])),  # The password is unknown.
     ):
         assert [(risk.loses_data, risk.change) for risk in risks] == [(True, None)]
+        assert describe_remaining(risks).obstacles
 
 
 @needs_redis
@@ -199,6 +200,18 @@ def test_rollback_keeps_a_file_that_was_edited_meanwhile(tmp_path: Path) -> None
 
 
 # ------------------------------------------------------------ SQL servers
+def test_firebird_without_forced_writes_is_an_obstacle(tmp_path: Path) -> None:
+    # The header of Firebird 3.0.11. 'gfix -write async' changes the last byte from 12 to 10.
+    header = "01000000080000000000000000000000 00200c80030000000000000001000000 02000000030000000000"
+    for name, flags in (("safe.fdb", "12"), ("idle.FDB", "10"), ("attached", "10"), ("short.fdb", "")):
+        (tmp_path / name).write_bytes(bytes.fromhex(header + flags) + bytes(64 if flags else 0))
+    (tmp_path / "other.fdb").write_bytes(bytes(128))
+    os.mkfifo(tmp_path / "pipe.fdb")
+    risks = firebird_durability.check_firebird("firebird.service", [f"{tmp_path}/attached"], [str(tmp_path)])
+    obstacles = describe_remaining(risks).obstacles
+    assert [line.split()[-1] for line in obstacles] == [f"{tmp_path}/attached", f"{tmp_path}/idle.FDB"]
+
+
 def test_mariadb_change_that_something_would_override_is_not_planned(tmp_path: Path) -> None:
     def plan(text: str, *options: str) -> list[SettingChange]:
         (tmp_path / "my.ini").write_text(text)

@@ -33,7 +33,7 @@ def plan_settings(
 ) -> ChangeSettings:  # fmt: skip
     """Print the changes, and warn of the risks that remain. The units must be running on this machine.
 
-    Raises :class:`Refused` if a file that needs a change is not replicated, unless the settings are to be kept.
+    Raises :class:`Refused` if hasys cannot make a change, unless the settings are to be kept.
     """
     return _announce(_find_risks(units, objects, is_streaming=is_streaming), report, keeps_settings=keeps_settings)
 
@@ -96,8 +96,8 @@ def _announce(risks: Iterable[Risk], report: ProposalReport, *, keeps_settings: 
             elif risk.change not in changes:
                 changes.append(risk.change)
     refusal = msg(
-        "risk.not_replicated",
-        "hasys cannot change these settings, because the group does not replicate their file; change them yourself "
+        "risk.cannot_change",
+        "hasys cannot change these settings on every node; change them yourself, also on the server's command line, "
         "and run the command again, or add --keep-settings to accept the risk",
     )
     _warn_or_refuse(describe_remaining(remaining), refusal, report, keeps_settings=keeps_settings)

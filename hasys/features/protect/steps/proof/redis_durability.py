@@ -105,6 +105,7 @@ def check_redis(
                 "unless it is only a cache, send it 'CONFIG SET appendonly yes' and then 'CONFIG REWRITE'",
             ),
             loses_data=True,
+            is_setting=True,
             change=change,
         )
     else:

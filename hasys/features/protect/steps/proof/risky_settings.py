@@ -21,6 +21,7 @@ from hasys.api.schema.kinds import ref_of
 from hasys.comparison.machine import Machine
 from hasys.comparison.user_lookup import delays_local_users
 from hasys.config import NodeConfig
+from hasys.features.protect.steps.proof import firebird_durability as firebird
 from hasys.features.protect.steps.proof.late_saving import find_late_saving, find_shared_cache, read_open_data
 from hasys.features.protect.steps.proof.mosquitto_durability import check_mosquitto, find_config_file
 from hasys.features.protect.steps.proof.own_address import find_address_mentions
@@ -125,6 +126,9 @@ def find_unit_risks(
         broker_file = find_config_file(facts.arguments) if "mosquitto" in facts.names else None
         if broker_file is not None:
             risks = check_mosquitto(unit, broker_file)
+        elif firebird.PROGRAMS.intersection(facts.names):
+            directories = filter(None, (obj.replicated_directory.spec.path for obj in objects))
+            risks = firebird.check_firebird(unit, facts.written_files, (firebird.DEFAULT_DIRECTORY, *directories))
         elif set(facts.names).isdisjoint(_QUERIED_SERVERS) and find_listeners(facts.sockets):
             risks = _check_saving(
                 unit, processes[unit], facts, objects, is_alone=len(units) == 1, has_database=has_database

@@ -46,6 +46,8 @@ class Risk:
     fix: str
     loses_data: bool = False
     """Whether acknowledged changes are at stake. ``hasys status`` shows such a risk for as long as it exists."""
+    is_setting: bool = False
+    """Whether a known setting causes it, rather than a table or what the service appears to do."""
     change: SettingChange | None = None
     """What removes the risk, if hasys knows that. Several risks can share one."""
     manual_change: SettingChange | None = None
@@ -53,14 +55,16 @@ class Risk:
 
 
 def describe_remaining(risks: Iterable[Risk]) -> Findings:
-    """Describe risks that hasys will not remove. Those whose remedy it knows are obstacles."""
+    """Describe risks that hasys will not remove. Those of settings are obstacles."""
+    unchangeable: list[str] = []
     warnings: list[str] = []
     advice: dict[SettingChange, list[str]] = {}
     for risk in risks:
         change = risk.change or risk.manual_change
-        (advice.setdefault(change, []) if change else warnings).append(concat(risk.problem, "; ", risk.fix))
+        lines = advice.setdefault(change, []) if change else unchangeable if risk.is_setting else warnings
+        lines.append(concat(risk.problem, "; ", risk.fix))
     obstacles = (join_texts("\n", [*lines, _describe_manual(change)]) for change, lines in advice.items())
-    return Findings(tuple(obstacles), tuple(warnings))
+    return Findings((*obstacles, *unchangeable), tuple(warnings))
 
 
 def _describe_manual(change: SettingChange) -> str:
@@ -77,7 +81,7 @@ def risk_of_setting(unit: str, setting: str, fix: str, change: SettingChange | N
         "risk.loses_commits", "{unit} can lose acknowledged changes at a power loss, because of its setting {setting}",
         unit=unit, setting=setting,
     )  # fmt: skip
-    return Risk(problem, fix, loses_data=True, change=change)
+    return Risk(problem, fix, loses_data=True, is_setting=True, change=change)
 
 
 def advise_line(line: str) -> str:

@@ -49,11 +49,23 @@ def install(*, keeps_settings: bool = False) -> list[str]:
         return report.warnings
 
 
-@pytest.mark.parametrize(("uid", "refusal"), [(0, "risk.not_replicated"), (1000, "risk.needs_local_root")])
+@pytest.mark.parametrize(("uid", "refusal"), [(0, "risk.cannot_change"), (1000, "risk.needs_local_root")])
 def test_known_change_is_refused_or_kept(monkeypatch: pytest.MonkeyPatch, uid: int, refusal: str) -> None:
     monkeypatch.setattr("os.geteuid", lambda: uid)
     advice = pattern("risk.set_everywhere", path="/etc/r.conf", lines="appendfsync always")
     with pytest.raises(Refused, match=f"{advice}\n{pattern(refusal)}"):
+        install()
+    [warning] = install(keeps_settings=True)
+    assert has_message(warning, "risk.loses_commits")
+
+
+@pytest.mark.parametrize("uid", [0, 1000])
+def test_setting_that_hasys_cannot_change_is_refused_or_kept(
+    monkeypatch: pytest.MonkeyPatch, risks: list[Risk], uid: int
+) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: uid)
+    risks[:] = [risk_of_setting(UNIT, "appendfsync", "correct its command line", None)]
+    with pytest.raises(Refused, match="correct its command line"):
         install()
     [warning] = install(keeps_settings=True)
     assert has_message(warning, "risk.loses_commits")
