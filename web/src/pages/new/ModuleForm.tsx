@@ -1,4 +1,4 @@
-import { Select } from '@mantine/core'
+import { Select, Switch } from '@mantine/core'
 import { useState } from 'react'
 import { useLocation } from 'wouter'
 import { rpc } from '../../api/client'
@@ -71,9 +71,15 @@ function Installation({ cluster, module, upload }: InstallationProps) {
   const [answers, setAnswers] = useState<Answers>({})
   const [faults, setFaults] = useState<Answers>({})
   const [siteAddresses, setSiteAddresses] = useState<SiteAddresses>({})
+  const [keepsSettings, setKeepsSettings] = useState(false)
   const nodes = getGroupNodes(cluster, source, excluded)
   const questions = getActiveQuestions(module, answers)
-  const options = [...names.options, ...toSiteOptions(cluster, nodes, siteAddresses), ...upload.options]
+  const options = [
+    ...names.options,
+    ...toSiteOptions(cluster, nodes, siteAddresses),
+    ...upload.options,
+    ...(keepsSettings ? ['--keep-settings'] : []),
+  ]
   const buildTask = async () => {
     const given = Object.fromEntries(
       questions.map(({ name, found, default: fallback }) => [name, answers[name] ?? (found ? '' : fallback)]),
@@ -128,6 +134,12 @@ function Installation({ cluster, module, upload }: InstallationProps) {
               onChange={setSiteAddresses}
             />
           )}
+          <Switch
+            label={t('protect.keepSettings')}
+            description={t('protect.keepSettingsHint')}
+            checked={keepsSettings}
+            onChange={(event) => setKeepsSettings(event.currentTarget.checked)}
+          />
         </div>
       </Panel>
       <ProposalSteps
