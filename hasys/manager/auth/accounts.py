@@ -6,7 +6,7 @@ import secrets
 import unicodedata
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 
 import sqlalchemy as sa
 from argon2 import PasswordHasher
@@ -51,6 +51,18 @@ class SecondFactorPolicy(StrEnum):
     OPTIONAL = "optional"
     ADMINISTRATORS = "administrators"
     ALL = "all"
+
+
+class NameTrust(Enum):
+    """How far the name from an OpenID Connect provider identifies a user whose account is not reserved yet."""
+
+    TRUSTED = auto()
+    EDITABLE = auto()
+    """The user may have chosen the name."""
+    GRANTED = auto()
+    """In addition, a cluster grants a role to that name."""
+    SHARED = auto()
+    """In addition, the name may be that of an LDAP user."""
 
 
 class BadCredentials(Denied):
@@ -213,7 +225,7 @@ class AccountStore:
         self._throttle.record_success(keys[0])
         return await self.admit_external_user(identity)
 
-    async def admit_external_user(self, identity: ExternalIdentity) -> User:
+    async def admit_external_user(self, identity: ExternalIdentity, trust: NameTrust = NameTrust.TRUSTED) -> User:
         """Admit a user whom an external provider has authenticated. Raises ``Denied``.
 
         The account is created at the first login.
@@ -234,10 +246,10 @@ class AccountStore:
                         user=name,
                     )
                 )
+            if identity.subject:
+                _bind_to_subject(connection, name, identity, trust)
             if stored_hash is None:
                 connection.execute(sa.insert(USERS).values(name=name))
-            if identity.subject:
-                _bind_to_subject(connection, name, identity)
             connection.execute(sa.update(USERS).where(where).values(groups=groups))
 
         await self._database.transact(write)
@@ -372,10 +384,19 @@ class AccountStore:
         return await self._database.transact(lambda connection: list(connection.execute(query)))
 
 
-def _bind_to_subject(connection: sa.Connection, name: str, identity: ExternalIdentity) -> None:
+def _bind_to_subject(connection: sa.Connection, name: str, identity: ExternalIdentity, trust: NameTrust) -> None:
     """Reserve an account for its first user at this provider, where another user may be able to take the same name."""
     provider, _, subject = (read_setting(connection, _SUBJECT_SETTING + name) or "").partition("\n")
     if provider != identity.provider:
+        if not _may_take_name(connection, name, trust):
+            raise Denied(
+                msg(
+                    "login.name_not_trusted",
+                    "the name {user} may belong to someone else; ask an administrator to set openid.name in "
+                    "sign-on.yaml to a claim that users cannot edit",
+                    user=name,
+                )
+            )
         write_setting(connection, _SUBJECT_SETTING + name, f"{identity.provider}\n{identity.subject}")
     elif subject != identity.subject:
         raise Denied(
@@ -386,6 +407,14 @@ def _bind_to_subject(connection: sa.Connection, name: str, identity: ExternalIde
                 user=name,
             )
         )
+
+
+def _may_take_name(connection: sa.Connection, name: str, trust: NameTrust) -> bool:
+    if trust in (NameTrust.TRUSTED, NameTrust.SHARED):
+        return trust is NameTrust.TRUSTED
+    account = connection.execute(sa.select(USERS.c.seen).where(USERS.c.name == name)).first()
+    # Without a password or LDAP, an earlier login was one through OpenID Connect.
+    return trust is NameTrust.EDITABLE if account is None else account.seen is not None
 
 
 def _require_unlocked(user: User) -> User:

@@ -91,14 +91,14 @@ class OidcProvider:
                 msg("oidc.login_expired", "this login has expired or was started in another browser; log in again")
             )
         claims = await self._call_provider(lambda: self._redeem_code(login, code))
-        name = claims.get(self._settings.name)
+        name = claims.get(self._settings.name_claim)
         if not isinstance(name, str):
             raise Denied(
                 msg(
                     "oidc.name_claim_missing",
                     "{issuer} did not send the claim {claim}; check openid.name in sign-on.yaml",
                     issuer=self._settings.issuer,
-                    claim=self._settings.name,
+                    claim=self._settings.name_claim,
                 )
             )
         groups = claims.get(self._settings.groups) or ()
@@ -198,7 +198,7 @@ class OidcProvider:
             azp={"value": self._settings.client}, exp={"essential": True}, sub={"essential": True},
             nonce={"essential": True, "value": login.nonce},
         ).validate(claims)  # fmt: skip
-        if "userinfo_endpoint" not in metadata or {self._settings.name, self._settings.groups} <= claims.keys():
+        if "userinfo_endpoint" not in metadata or {self._settings.name_claim, self._settings.groups} <= claims.keys():
             return claims
         response = session.get(metadata["userinfo_endpoint"], timeout=_REQUEST_TIMEOUT_SECONDS)
         if response.status_code in _USERINFO_REFUSALS:

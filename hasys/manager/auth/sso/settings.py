@@ -24,12 +24,19 @@ class OpenID:
     title: str = ""
     """The label of the login button."""
     scope: str = "openid profile email"
-    name: str = "preferred_username"
-    """The claim that holds the user name for the manager and for the clusters."""
+    name: str = ""
+    """The claim that holds the user name for the manager and for the clusters. Users must not be able to edit it.
+
+    Empty selects ``preferred_username``, which many providers let them edit.
+    """
     groups: str = "groups"
     """The claim that holds the user's directory groups."""
     authority: str = ""
     """The file with the CA certificate of the provider. Empty selects the CAs that the machine trusts."""
+
+    @property
+    def name_claim(self) -> str:
+        return self.name or "preferred_username"
 
 
 @dataclass(frozen=True, slots=True)
