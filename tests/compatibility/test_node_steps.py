@@ -72,7 +72,7 @@ LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == restore
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == preparation_steps.__name__}
 LATER_STEPS |= {
     getattr(group_change_steps, name)
-    for name in ("check_paths", "check_replicable", "sample_files", "find_written", "release")
+    for name in ("check_paths", "check_replicable", "check_flags", "sample_files", "find_written", "release")
 }
 LATER_STEPS |= {step for step in STEPS if step.declaration.__module__ == notifier_steps.__name__}
 LATER_STEPS |= {settings_steps.check, settings_steps.change}

@@ -24,6 +24,7 @@ from hasys.workflows.installation.overrides import keep_edits, keep_overrides
 from hasys.workflows.installation.rollback import PREPARE_TIMEOUT_SECONDS as PREPARE_TIMEOUT_SECONDS
 from hasys.workflows.installation.upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
 from hasys.workflows.manifests.apply import apply_manifests
+from hasys.workflows.manifests.directory_check import find_cleared_flags
 from hasys.workflows.manifests.reservations import shared_device
 from hasys.workflows.manifests.warnings import find_warnings
 from hasys.workflows.node_calls import call_step, reachable_servers, run_on_node
@@ -175,6 +176,7 @@ async def plan_install(
         volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress, virtual_ips)
         values["device"] = volume.plan.device
     created = load_manifest(definition, _render(definition, values, group, nodes, addresses)).objects
+    warnings += await find_cleared_flags(cluster, created)
     if values.get("data") == "disk" and not (is_upgrade or manifest_only):
         await preflight.check_shared_disk(cluster, values.get("device", ""), created, nodes, READY_TIMEOUT_SECONDS)
         disks = list(filter(None, map(shared_device, filter(None, map(unwrap_resource, created)))))

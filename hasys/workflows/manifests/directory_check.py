@@ -1,4 +1,4 @@
-"""Check the directories that a manifest adds to a started group, before they are stored.
+"""Check the directories that a manifest adds, before they are stored.
 
 A worker opens all directories of its group or none, and loads a new one only when it restarts. A path that it refuses
 would therefore go unnoticed until it prevents the next start or failover.
@@ -6,6 +6,7 @@ would therefore go unnoticed until it prevents the next start or failover.
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, ref_of, resource_kind, unwrap_resource
@@ -23,10 +24,14 @@ if TYPE_CHECKING:
 
 
 async def check_new_directories(cluster: Client, objects: Sequence[pb.Object]) -> list[str]:
-    """Raise :class:`Refused` if a node's worker would refuse a new directory. Otherwise return warnings.
+    """Raise :class:`Refused` if a node's worker would refuse a new directory, or clear its files' flags.
 
+    Otherwise return warnings.
     A node that cannot answer causes only a warning, so that a group can be changed while a node is down or older.
     """
+    if flagged := await find_cleared_flags(cluster, objects):
+        advice = msg("directory_check.flags_advice", "or remove it yourself with 'chattr -ia', and apply again")
+        raise Refused(join_texts("\n", [*flagged, advice]))
     paths_by_node = await _find_new_paths(cluster, objects)
     reachable = await reachable_servers(cluster) if paths_by_node else []
     checks = (_check_on_node(cluster, node, paths) for node, paths in paths_by_node.items() if node in reachable)
@@ -45,6 +50,31 @@ async def check_new_directories(cluster: Client, objects: Sequence[pb.Object]) -
             if node not in reachable
         ),
     ]
+
+
+async def find_cleared_flags(cluster: Client, objects: Sequence[pb.Object]) -> list[str]:
+    """Name the files of new directories that would lose the protection of chattr, on the nodes that can tell."""
+    wanted = {ref_of(obj): obj.replicated_directory.spec for obj in objects if obj.HasField("replicated_directory")}
+    if not wanted:
+        return []
+    stored = await fetch_stored_objects(cluster, [Ref("Group", "", ""), *wanted])
+    result = stored | {ref_of(obj): obj for obj in objects}
+    new = {ref: spec for ref, spec in wanted.items() if ref not in stored and not check_directory(spec.path)}
+    reachable = await reachable_servers(cluster) if new else []
+
+    async def ask(node: str, spec: pb.ReplicatedDirectorySpec) -> Sequence[str]:
+        with suppress(HasysError):
+            findings = await call_step(cluster, node, group_change_steps.check_flags(spec.path, list(spec.exclude)))
+            return findings.on_node(node).obstacles
+        return ()
+
+    calls = (
+        ask(node.name, spec)
+        for ref, spec in new.items()
+        for node in result.get(Ref("Group", "", ref.group), pb.Object()).group.spec.nodes
+        if node.name in reachable and spec.first_copy in ("", node.name)
+    )
+    return [line for lines in await asyncio.gather(*calls) for line in lines]
 
 
 async def _find_new_paths(cluster: Client, objects: Sequence[pb.Object]) -> dict[str, list[str]]:

@@ -8,6 +8,7 @@ from google.protobuf.message import Message
 
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.node_steps import group_change_steps
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.model.service_protection import Findings
 from tests.support.cli.fixtures import Run
@@ -26,7 +27,9 @@ def asked(simulated: SimulatedCluster) -> list[str]:
     simulated.apply(group_manifest("web"), manifest("data", "/srv/data"))
     nodes: list[str] = []
 
-    async def reply_to(node: str, _: StepCall[Any]) -> Findings:
+    async def reply_to(node: str, call: StepCall[Any]) -> Findings:
+        if call.step is group_change_steps.check_flags:
+            return Findings()
         nodes.append(node)
         return Findings((REFUSAL,) if node == "n2" else ())
 
@@ -96,3 +99,12 @@ def test_user_who_may_not_call_the_nodes_can_still_apply(hasys: Run, simulated: 
     result = hasys("apply", "-f", "-", text=manifest())
     assert (result.exit_code, is_stored(simulated)) == (0, True)
     assert has_message(result.stderr, "directory_check.unchecked", node="n1")
+
+
+def test_directory_with_immutable_files_is_refused_also_in_a_new_group(hasys: Run, simulated: SimulatedCluster) -> None:
+    flagged = Findings(("/srv/new/user.ini is immutable",))
+    simulated.nodes.run_command = reply_to_steps(lambda node, _: asyncio.sleep(0, flagged))
+    result = hasys("apply", "-f", "-", text=f"{group_manifest('new')}\n---\n{manifest(path='/srv/new', group='new')}")
+    assert (result.exit_code, simulated.names("Group")) == (1, ["web"])
+    assert "n1: /srv/new/user.ini is immutable" in result.stderr
+    assert hasys("apply", "-f", "-", text=manifest("data", "/srv/data")).exit_code == 0

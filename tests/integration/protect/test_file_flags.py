@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories.fs import syscalls
-from hasys.features.protect.steps.services import inspection
+from hasys.features.protect.steps.services import inspection, path_changes
 from tests.support.messages import has_message
 
 IMMUTABLE, APPEND_ONLY, NO_DUMP = 0x10, 0x20, 0x40
@@ -25,3 +25,5 @@ def test_added_directory_names_its_protected_files(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr(syscalls, "get_flags", lambda fd: flags.get(Path(f"/proc/self/fd/{fd}").readlink().name, 0))
     (warning,) = inspection.inspect_paths([str(tmp_path)], "n1", [f"{tmp_path}/skipped"]).findings.warnings
     assert has_message(warning, "protect.flags_cleared", paths=f"{tmp_path}/audit.log, {tmp_path}/user.ini")
+    (obstacle,) = path_changes.check_flags(str(tmp_path), ["skip*"]).obstacles
+    assert obstacle == warning

@@ -15,6 +15,11 @@ def check_replicable(paths: list[str]) -> Findings:
     """Return why the node's worker would refuse the directories. A missing one causes only a warning."""
 
 
+@step("node service check-flags", timeout=20.0)
+def check_flags(directory: str, exclude: list[str]) -> Findings:
+    """Name the files that replication would deprive of the protection of ``chattr +i`` or ``chattr +a``."""
+
+
 @step("node service sample-files")
 def sample_files(path: str, skipped: list[str]) -> list[FileStamp]:
     """Return the newest files at or below a path, and a selection of the older ones."""

@@ -205,8 +205,8 @@ def inspect_units(
     files = [file for file in files if not (is_application and _SECRET.search(file.content))]
     files = [file for file in files if not sets_password(file.content)]
     local_files = selection.files - {file.path for file in files}
-    contents = [path for directory in sorted(selection.directories) for path in _list_contents(directory)]
-    warnings += _describe_cleared_flags(contents, selection.excluded)
+    contents = [path for directory in sorted(selection.directories) for path in list_contents(directory)]
+    warnings += describe_cleared_flags(contents, selection.excluded)
     # The users of a container only happen to have the IDs of users of this machine.
     mounted = [
         path for part, item in zip(parts, services, strict=True) if part.runs_in for path in item.selection.directories
@@ -322,7 +322,7 @@ def inspect_paths(paths: Collection[str], node: str, skipped: Collection[str] = 
                 path=private[0],
             )
         )
-    contents = [path for directory in directories for path in _list_contents(directory)]
+    contents = [path for directory in directories for path in list_contents(directory)]
     uids, gids = _find_owners((*files, *contents))
     excluded = tuple(path for path in skipped if is_within(path, directories))
     # Each node keeps the keys with which its users log in.
@@ -335,11 +335,11 @@ def inspect_paths(paths: Collection[str], node: str, skipped: Collection[str] = 
         data_directories=directories,
         excluded=excluded,
         files=tuple(filter(None, files.values())),
-        findings=Findings(warnings=tuple(_describe_cleared_flags(contents, excluded))),
+        findings=Findings(warnings=tuple(describe_cleared_flags(contents, excluded))),
     )
 
 
-def _describe_cleared_flags(contents: Iterable[str], excluded: Collection[str]) -> Iterator[str]:
+def describe_cleared_flags(contents: Iterable[str], excluded: Collection[str]) -> Iterator[str]:
     """Name the files that lose their protection, because a replica could not apply changes to them."""
     if paths := sorted(path for path in contents if is_immutable(path) and not is_within(path, excluded)):
         more = f" (+{len(paths) - MAX_NAMED_FILES})" if len(paths) > MAX_NAMED_FILES else ""
@@ -533,7 +533,7 @@ def _list_custom_unit_files(units: Iterable[UnitStatus], packages: PackageDataba
                 yield path
 
 
-def _list_contents(directory: str) -> Iterator[str]:
+def list_contents(directory: str) -> Iterator[str]:
     below = (
         os.path.join(parent, name) for parent, directories, files in os.walk(directory) for name in directories + files
     )

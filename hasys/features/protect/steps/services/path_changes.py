@@ -20,7 +20,9 @@ from hasys.directories.storage.metadata_removal import remove_metadata
 from hasys.directories.storage.standby_read_only_mount import PathMissing, check_replicable, is_write_protected
 from hasys.features.protect.steps.services import processes
 from hasys.features.protect.steps.services.handback import is_database_managed, wait_for_release
+from hasys.features.protect.steps.services.inspection import describe_cleared_flags, list_contents
 from hasys.model.coded_messages import msg
+from hasys.model.directory_exclusions import EXCLUDED, child_exclusion, directory_exclusion, parse_exclusions
 from hasys.model.errors import Refused
 from hasys.model.group_change import FileStamp, PathCheck, Release
 from hasys.model.protected_paths import is_within
@@ -40,6 +42,7 @@ def get_handlers(config: NodeConfig) -> Handlers:
         (
             group_change_steps.check_paths.handled_by(check_paths),
             group_change_steps.check_replicable.handled_by(partial(find_refusals, own_paths)),
+            group_change_steps.check_flags.handled_by(check_flags),
             group_change_steps.sample_files.handled_by(sample_files),
             group_change_steps.find_written.handled_by(find_written),
             group_change_steps.release.handled_by(partial(release, config.data_dir, config.name)),
@@ -60,6 +63,18 @@ def find_refusals(own_paths: Collection[str], paths: list[str]) -> Findings:
             except Refused as error:
                 findings += Findings((str(error),))
     return findings
+
+
+def check_flags(directory: str, exclude: list[str]) -> Findings:
+    root = parse_exclusions(exclude)
+
+    def is_replicated(path: str) -> bool:
+        parent, name = os.path.split(os.path.relpath(path, directory))
+        return (
+            child_exclusion(directory_exclusion(root, parent), os.fsencode(name), os.path.isdir(path)) is not EXCLUDED
+        )
+
+    return Findings(tuple(describe_cleared_flags(filter(is_replicated, list_contents(directory)), ())))
 
 
 def check_paths(request: PathCheck) -> Findings:
