@@ -64,6 +64,9 @@ KIND = ResourceKind[pb.Application](
     editable=("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", "checkInterval", "restart"),
     check_spec=_check_spec,
     check_in_state=check_start_is_fenced,
+    stop_timeout=lambda resource: max(
+        duration_field_seconds(resource.spec.run, "stop_timeout"), duration_field_seconds(resource.spec.stop, "timeout")
+    ),
     start_duration=_start_duration,
     quiesce=lambda resource: resource.spec.quiesce if resource.spec.HasField("quiesce") else None,
     drill=lambda resource: resource.spec.drill if resource.spec.HasField("drill") else None,

@@ -177,6 +177,8 @@ class ResourceKind[ResourceT: Resource](Kind):
     Never list a field that decides what a node runs, mounts or writes as root.
     """
 
+    stop_timeout: Callable[[ResourceT], float] = lambda resource: 0.0
+    """Return the seconds after which a graceful stop kills the program, if the spec sets that."""
     start_duration: Callable[[ResourceT], float] = lambda resource: 0.0
     """Return the seconds that a start may take according to the spec."""
     restart_role: Callable[[ResourceT], RestartRole] = lambda resource: RestartRole.KEPT

@@ -15,6 +15,7 @@ KIND = ResourceKind[pb.Database](
     farm_obstacle=msg("validation.farm_database", "every node would start it with its own data"),
     check_in_state=check_start_is_fenced,
     editable=("startTimeout", "stopTimeout", "statusTimeout", "checkInterval", "restart"),
+    stop_timeout=lambda resource: duration_field_seconds(resource.spec, "stop_timeout"),
     start_duration=lambda database: duration_field_seconds(database.spec, "start_timeout"),
     can_freeze=lambda resource: True,
     restart_role=lambda resource: RestartRole.PROGRAM,

@@ -12,6 +12,7 @@ KIND = ResourceKind[pb.SystemdUnit](
     message=pb.SystemdUnit,
     claims=lambda unit: {"unit": unit.spec.unit},
     editable=("startTimeout", "stopTimeout", "checkInterval", "restart"),
+    stop_timeout=lambda resource: duration_field_seconds(resource.spec, "stop_timeout"),
     start_duration=lambda unit: duration_field_seconds(unit.spec, "start_timeout"),
     can_freeze=lambda resource: True,
     restart_role=lambda resource: RestartRole.PROGRAM,
