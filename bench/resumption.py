@@ -18,9 +18,9 @@ from pathlib import Path
 
 from bench.failover import describe_host
 from hasys.directories import control_protocol
-from hasys.model import compat
 from tests.support.directories import environment
 from tests.support.directories.environment import NEVER_DROPPED, Environment, Node, wait_until
+from tests.support.directories.verdicts import SAME_VERDICT
 
 INTERRUPTED_AT = 0.7
 LIMITED_SECONDS = 10
@@ -71,7 +71,7 @@ def verify(env: Environment, limit: int, interruption: int) -> tuple[int, float]
         active.start()
         other.promote()
         active = other
-    wait_until(lambda: compat.REPLICA_SAME in active.event_log(), "the verification ends", active)
+    wait_until(lambda: SAME_VERDICT in active.event_log(), "the verification ends", active)
     return total + bytes_read(active), time.monotonic() - started
 
 

@@ -1,6 +1,5 @@
 """The cluster's status for the commands that must also answer without a majority."""
 
-from hasys.api.schema.service_state import show_held_groups_as_serving
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.portable import IS_WINDOWS
 from hasys.v1 import api_pb2 as api
@@ -17,5 +16,4 @@ async def complete_status(status: api.StatusResponse, group: str = "") -> api.St
         from hasys.node.recovery.quorum_override import add_local_observation
 
         await add_local_observation(status, group)
-    show_held_groups_as_serving(status)
     return status

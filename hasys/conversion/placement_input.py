@@ -26,7 +26,6 @@ from hasys.conversion.records import (
 )
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
-from hasys.model import compat
 from hasys.model.adoption import GroupAdoption
 from hasys.model.coded_messages import msg, node_text, restore_codes
 from hasys.model.database_replica_record import SLOT_NOT_COPIED, DatabaseHistory
@@ -271,7 +270,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         boot=status.boot,
         degraded=status.degraded,
         is_disk=None not in (resource_kind(stored).unmount_timeout, resource_kind(stored).mount_point),
-        move_blocker=restore_codes(status.move_blocker, status.codes) or compat.parse_move_blocker(status.message),
+        move_blocker=restore_codes(status.move_blocker, status.codes),
         running_jobs=tuple(filter(is_job_name, status.running_jobs[:MAX_REPORTED_RUNS])),
         jobs_endless=status.jobs_endless,
         progress=status.progress,

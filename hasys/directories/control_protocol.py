@@ -274,7 +274,7 @@ class State:
     progress: int = 0
     """Rises while the work that a promotion has to wait for advances: an inspection, or a batch from another site."""
     records_changes: bool = field(default=False, metadata={"omit_empty": True})
-    """Whether the worker serves clone processes. An older one only understands :class:`Freeze`."""
+    """Whether the worker serves clone processes."""
     is_broken: bool = field(default=False, metadata={"omit_empty": True})
     """Whether an idle worker has failed to open its replica, and is not merely still inspecting it."""
     stop_wait: str = field(default="", metadata={"omit_empty": True})

@@ -307,7 +307,7 @@ def parse_override_reports(reply: dict[str, Any]) -> tuple[OverrideReport, ...]:
 
 
 def parse_fence_reports(reply: dict[str, Any]) -> tuple[FenceReport, ...]:
-    """Return the fence reports in a hello or status reply. An older guard sends none."""
+    """Return the fence reports in a hello or status reply."""
     return undelivered_reports.from_json(reply.get("notes"), FenceReport)
 
 

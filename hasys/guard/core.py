@@ -44,7 +44,6 @@ from hasys.lease.connectivity_probe import decode as decode_probe
 from hasys.lease.frozen_groups import FreezeScope
 from hasys.lease.group_hold_rules import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
-from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.network_faults import InterfaceFault
@@ -376,9 +375,7 @@ class Guard:
         persistent = self.persistent_state if stored.permitted else self.persistent_state.with_permitted(permit.group)
         override = persistent.overrides.get(permit.group)
         if override is not None and override.epoch < permit.epoch:
-            cause = msg(
-                "guard_override.adopted", "{en_phrase} as epoch {epoch}", en_phrase=compat.ADOPTED, epoch=permit.epoch
-            )
+            cause = msg("guard_override.adopted", "the leader took it over as epoch {epoch}", epoch=permit.epoch)
             persistent = self.overrides.state_with_override_ended(persistent, permit.group, cause, adopted=True)
         if persistent is self.persistent_state or self.state.save(persistent):
             addresses = [e.address for e in stored.plan.entries if isinstance(e, AnyAddress)]

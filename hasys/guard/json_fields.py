@@ -87,7 +87,7 @@ def get_text(raw: Mapping[str, Any], field: str) -> str:
 
 
 def message_codes_field(*texts: str) -> dict[str, str]:
-    """Return the optional member ``codes`` for a JSON object with these messages. Older versions ignore it."""
+    """Return the optional member ``codes`` for a JSON object with these messages."""
     codes = encode_codes(*texts)
     return {"codes": codes} if codes else {}
 

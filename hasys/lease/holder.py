@@ -414,7 +414,7 @@ class LeaseHolder:
         return Revoke(group, frozen.held.epoch, concat(frozen.reason, "; ", reason))
 
     def add_freeze_report(self, message: KeepAlive, now: float) -> KeepAlive:
-        """Return the keep-alive with what a leader needs to thaw groups. Older stores do not understand that."""
+        """Return the keep-alive with what a leader needs to thaw groups."""
         return replace(message, frozen=tuple(self.frozen), override_age=self.history.override_age(now))
 
     # ------------------------------------------------------------------ Keep-alives

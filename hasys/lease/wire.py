@@ -151,7 +151,7 @@ class KeepAlive:
     frozen: tuple[str, ...] = ()
     """The groups whose programs are frozen (:mod:`hasys.lease.frozen_groups`). They are neither held nor lingering."""
     override_age: float | None = None
-    """The seconds since this guard started or last had a quorum override or a takeover. Older guards omit it."""
+    """The seconds since this guard started or last had a quorum override or a takeover."""
 
 
 @value_class

@@ -33,7 +33,7 @@ log = logging.getLogger("hasys.manager")
 
 WATCHED_KINDS = ("Group", *RESOURCE_KINDS, "Event", "Cluster")
 ACCESS_KIND = "Access"
-"""The kind that holds permissions. Older clusters do not support it."""
+"""The kind that holds permissions."""
 SERVER_REFRESH_SECONDS = 600.0
 """How often the stored list of servers is updated even if the status shows no change of the members."""
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 5.0

@@ -229,7 +229,6 @@ class ClusterState:
             if (position := event_position(event)) <= self._last_event:
                 return False
             self._last_event = position
-        self._seen_events.identify(event)
         return self._seen_events.add(event)
 
     @property

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 
-from hasys.model import compat
 from hasys.model.coded_messages import concat
 
 BOOT_UNITS_LABEL = "boot-units"
@@ -106,11 +105,10 @@ class Findings:
 
     def on_node(self, node: str) -> Findings:
         """Return a node's reply with the name of that node in each line and each fix."""
-        commands = [fix.command for fix in self.fixes] or filter(None, map(compat.parse_fix, self.obstacles))
         return Findings(
             tuple(concat(node, ": ", line) for line in self.obstacles),
             tuple(concat(node, ": ", line) for line in self.warnings),
-            tuple(Fix(command, node) for command in commands),
+            tuple(Fix(fix.command, node) for fix in self.fixes),
         )
 
 

@@ -10,9 +10,6 @@ from hasys.observation.groups import ObservedGroups
 from hasys.observation.reader import GuardStatus, NodeObservation
 from hasys.v1 import api_pb2 as api
 
-MAX_BACKUP_EVENTS = 20
-_BACKUP_REASON_PREFIXES = ("GroupBackup", "Backup", "MassChange")
-
 
 def add_observation(status: api.StatusResponse, observation: NodeObservation, only: str = "") -> None:
     """Update the node and the groups. ``only`` is the name of a group if the status is limited to that group.
@@ -33,9 +30,6 @@ def add_observation(status: api.StatusResponse, observation: NodeObservation, on
         failover = api.GroupView(failover=view.failover) if view.HasField("failover") else api.GroupView()
         groups.update(view)
         view.MergeFrom(failover)
-        if view.held_by and view.HasField("backup"):  # Earlier web managers take their alerts from here.
-            own = [e for e in events if e.regarding.name == view.name and e.reason.startswith(_BACKUP_REASON_PREFIXES)]
-            view.backup.unrecorded.extend(own[-MAX_BACKUP_EVENTS:])
     for node in status.nodes:
         if node.name == observation.node:
             _update_node(node, observation, observation.guard, status.cluster)

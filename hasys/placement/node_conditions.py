@@ -6,7 +6,6 @@ not receive must lose its groups like an unreachable one, so the timeout counts 
 
 from dataclasses import dataclass, replace
 
-from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node
 from hasys.model.coded_messages import msg
 from hasys.model.message_codes import Code
@@ -150,8 +149,7 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
     if LARGE_PACKETS_LOST in (seen.unreachable_addresses or ()):
         reason = msg(
             "node_condition.large_packets_lost",
-            "{en_phrase} {en_addresses}: MTU mismatch on the path",
-            en_phrase=compat.NOT_REACHED,
+            "not reached at {en_addresses}: MTU mismatch on the path",
             en_addresses=LARGE_PACKETS_LOST,
         )
         return NodeCondition(NodeState.NOT_READY, reason, Code.PATH_FAULT)

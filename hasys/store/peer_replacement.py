@@ -121,7 +121,8 @@ def build_state(machine: ClusterStateMachine, config: NodeConfig, request: Repla
     for obj, group, resources in list_groups(state):
         if group.find_candidate(config.name):
             _rewrite_group(obj, group, resources, config.name, request)
-    _drain_until_prepared(state, peer)
+    if machine.cluster() is not None:
+        _drain_until_prepared(state, peer)
     for obj, before in zip(state.objects, originals, strict=True):
         if obj.HasField("cluster"):
             obj.cluster.status.replaced_servers[peer.name] = request.generation

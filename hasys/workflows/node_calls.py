@@ -10,7 +10,6 @@ from hasys.api.schema.node_steps.base import StepCall
 from hasys.api.schema.node_steps.replies import read_reply, read_text
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration
-from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unknown, code_of
 from hasys.model.failure_reason_extraction import best_error_line
@@ -32,7 +31,7 @@ class CallError(HasysError):
     def __init__(self, node: str, reason: str, *, has_ended: bool = True, code: str = "") -> None:
         super().__init__(concat(node, ": ", reason))
         self.reason = reason
-        self.code = code or compat.parse_step_error_code(reason)
+        self.code = code
         """The :class:`Code` of the node's error, or ""."""
         self.has_ended = has_ended
         """False if the call was not delivered, was interrupted or has timed out."""
@@ -73,11 +72,9 @@ async def call_step[Reply](
         if result.reply:
             read_text(result)  # Raises the node's own error.
     except Refused as error:
-        code = code_of(error) or compat.parse_step_error_code(str(error))
+        code = code_of(error)
         raise (ReplyLost if code == Code.REPLY_LOST else CallFailed)(node, str(error), code=code) from None
     outcome = get_prose(result, "outcome") or get_prose(status, "message")
-    if compat.parse_step_error_code(outcome) == Code.REPLY_LOST:  # Below the cluster level for answers.
-        raise ReplyLost(node, outcome)
     if result.outcome and not result.exited:
         raise (CallUnfinished if step.in_agent else CallFailed)(node, outcome, has_ended=False)
     if result.exit_code == _USAGE_ERROR:
@@ -86,7 +83,7 @@ async def call_step[Reply](
 
 
 def _error_in_output(result: pb.RunResult, outcome: str) -> str:
-    """Return the error of a step that has no answer, because it has crashed or an older version is involved."""
+    """Return the error of a step that has no answer, because it has crashed or its disk is full."""
     _, prefix, message = f"\n{result.output}".rpartition("\nhasys: ")
     if not prefix and (result.exit_code != 1 or "Traceback" in message):
         return join_texts(": ", filter(None, (outcome, best_error_line(message))))

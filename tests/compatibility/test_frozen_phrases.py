@@ -1,8 +1,4 @@
-"""Test each decision that older versions make from the text of another process's message.
-
-Each has three tests: the field decides whatever the text is, the text of an older writer still decides, and the text of
-this version passes the older reader's expression. Those expressions are copied from commit 72836f7e. Never change them.
-"""
+"""Test that each decision about the message of another process rests on a field, or else on a frozen phrase."""
 
 import json
 import re
@@ -25,7 +21,6 @@ from hasys.api.schema.render import to_json
 from hasys.api.schema.user_roles import Permissions
 from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.api.server.forwarding import _relay_error
-from hasys.api.server.resources_service import _unknown_kind
 from hasys.cli.commands.check import find_problems
 from hasys.conversion.placement_input import resource_of
 from hasys.directories.control_protocol import Event
@@ -42,7 +37,6 @@ from hasys.model.errors import HasysError
 from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.model.timing import PROFILES
 from hasys.monitors.network_monitor import NetworkMonitor
-from hasys.node.doctor.connectivity import has_path_fault
 from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaVerification
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.virtual_ip import farm_driver
@@ -85,16 +79,11 @@ def test_move_blocker_comes_from_field() -> None:
     assert stored_blocker(pb.ResourceStatus(message=NONSENSE, move_blocker="a loop device")) == "a loop device"
 
 
-def test_move_blocker_comes_from_text_of_older_agent() -> None:
-    assert stored_blocker(pb.ResourceStatus(message="runs; a move would fail: a loop device")) == "a loop device"
-    assert stored_blocker(pb.ResourceStatus(message="runs; a loop device")) == ""
-
-
 @pytest.mark.parametrize(("blockers", "expected"), [(("a", "b"), "a; b; renamed"), ((), "")])
-def test_older_leader_reads_same_move_blocker(blockers: tuple[str, ...], expected: str) -> None:
+def test_driver_reports_its_move_blocker(blockers: tuple[str, ...], expected: str) -> None:
     driver, _ = disk_driver(mounts := Mock())
     check_risks(driver, mounts, *blockers, renamed="renamed")
-    assert driver.condition.message.partition("a move would fail: ")[2] == driver.condition.move_blocker == expected
+    assert driver.condition.move_blocker == expected
 
 
 def test_standing_move_blocker_causes_one_report_and_one_event() -> None:
@@ -123,11 +112,7 @@ def test_probing_comes_from_field() -> None:
     assert not is_sending_probes(pb.ResourceStatus(state="Starting", message=NONSENSE))
 
 
-def test_probing_comes_from_text_of_older_agent() -> None:
-    assert is_sending_probes(pb.ResourceStatus(state="Starting", message="deaf: no frame for 03:48:0a:00:00:09"))
-
-
-async def test_older_agent_sees_that_instance_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_instance_reports_that_it_probes(monkeypatch: pytest.MonkeyPatch) -> None:
     addresses = Mock(add=AsyncMock(), **{"assignments.return_value": ()})  # type: ignore[arg-type]
     addresses.link.return_value.hardware = farm_driver.ETHERNET
     spec = pb.VirtualIPSpec(address="10.0.0.9/24", interface=pb.Interface(name="eth0"))
@@ -137,7 +122,7 @@ async def test_older_agent_sees_that_instance_probes(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(driver, "_link_checker", Mock(check=lambda now: ("", 0.0)))
     monkeypatch.setattr(driver, "_probe_and_list_unreachable_nodes", lambda link, now: "n2")
     await driver._reconcile(anyio.current_time())
-    assert (driver.condition.probing, driver.condition.message.startswith("deaf: ")) == (True, True)
+    assert driver.condition.probing
     driver.set_state(State.STARTING, "waiting")
     assert not driver.condition.probing
 
@@ -156,12 +141,8 @@ async def test_processes_come_from_marker_line() -> None:
     assert await unmount_result(f"{NONSENSE}\n") == (NONSENSE, False)
 
 
-async def test_processes_come_from_text_of_older_program() -> None:
-    assert await unmount_result("process 7 (bash)\n") == ("process 7 (bash)", True)
-
-
 @pytest.mark.parametrize("has_processes", [True, False])
-async def test_older_agent_sees_processes_in_last_line(
+async def test_unmount_program_prints_the_marker_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], has_processes: bool
 ) -> None:
     holders = process_holders.identify([1]) if has_processes else []
@@ -173,18 +154,17 @@ async def test_older_agent_sees_processes_in_last_line(
     monkeypatch.setattr(sys, "argv", ["unmount", "/nonexistent/device", "/nonexistent/point"])
     assert unmount.main() == 1
     output = capsys.readouterr().out
-    assert ("process " in output.strip().splitlines()[-1]) == has_processes
     assert ('{"processes": true}' in output) == has_processes
 
 
-# 4. An adopted quorum override. The three tests are in tests/unit/reconciler/test_two_node_standby_groups_sender.py
+# 4. An adopted quorum override. Its tests are in tests/unit/reconciler/test_two_node_standby_groups_sender.py
 # (the reader) and in tests/unit/guard/test_quorum_override.py (the writer).
 
 OLD_REPORT_FIELDS = ("serial", "time", "group", "epoch", "begun", "cause", "since", "why")
 ADOPTED = OverrideReport(8, 2.5, "web", 5, False, "the leader took it over as epoch 6", 1.5, "fire", adopted=True)
 
 
-def test_older_guard_reads_reports_in_state_file() -> None:
+def test_reports_in_the_state_file_keep_their_order() -> None:
     (values,) = state_file._to_json(state_file.PersistentState(reports=(ADOPTED,)))["reports"]
     assert dict(zip(OLD_REPORT_FIELDS, values, strict=False)) | {"adopted": True} == asdict(ADOPTED)
     assert undelivered_reports.OVERRIDE_REPORT_FIELDS[: len(OLD_REPORT_FIELDS)] == list(OLD_REPORT_FIELDS)
@@ -214,21 +194,12 @@ def test_verdict_comes_from_fields() -> None:
     assert not is_identical(Event("DirectoryCopies", NONSENSE, replica="n2", verdict="different"))
 
 
-def test_verdict_comes_from_text_of_older_worker() -> None:
-    assert is_identical(Event("DirectoryCopies", "the copy on n2 was compared: it is the same"))
-    assert not is_identical(Event("DirectoryCopies", "the copy on n2 is out of step: it differs in 1 place"))
-
-
-def test_older_agent_reads_same_verdicts() -> None:
+def test_worker_reports_its_verdicts() -> None:
     events: list[ReplicaEvent] = []
     replicas, peer = Mock(_on_event=events.append, _drop_reasons={}), Mock(node="n2")
     ReplicaSet._on_verification_result(replicas, peer, Mock(mismatches={}, read_error=None))
     ReplicaSet._drop_out_of_sync_replica(replicas, peer, NONSENSE)
     assert [(event.replica, event.verdict) for event in events] == [("n2", "same"), ("n2", "different")]
-    for event in events:
-        found = re.compile(r"the copy on (\S+) (?:was compared|is out of step)").match(event.text)
-        assert found is not None
-        assert (found[1], "it is the same" in event.text) == ("n2", event.verdict == "same")
 
 
 # 6. A link that is down. This is a token without a field.
@@ -244,11 +215,11 @@ def test_link_fault_is_recognized_whatever_follows_prefix() -> None:
     assert not compat.is_link_fault("eth0", compat.format_link_fault("eth0.5", NONSENSE))
 
 
-def test_link_fault_of_older_agent_is_recognized() -> None:
+def test_stored_link_fault_is_recognized() -> None:
     assert compat.is_link_fault("eth0", "interface eth0 has no carrier: cable or switch port")
 
 
-def test_older_store_recognizes_same_link_faults() -> None:
+def test_link_faults_keep_their_prefix() -> None:
     texts = [link_error(), link_error(up=False), link_error(carrier=False), link_error(alternative_names=("eth0",))]
     assert [text.startswith("interface eth0 ") for text in texts] == [True, True, True, False]
 
@@ -279,29 +250,16 @@ def test_check_recognizes_certificate_message_by_code() -> None:
     assert causes_warning(NONSENSE)
 
 
-def test_check_recognizes_certificate_message_of_older_leader() -> None:
-    assert not causes_warning("its certificate ends on 2030-01-01: renew it with 'hasys cert renew'")
-
-
-def test_older_check_recognizes_certificate_message() -> None:
+def test_leader_gives_the_certificate_message_its_code() -> None:
     node = node_view(expires_in=86400)
-    assert (node.message_code, node.message.startswith("its certificate")) == ("CertificateExpiring", True)
+    assert node.message_code == "CertificateExpiring"
     assert node_view().message_code == ""
 
 
-def test_doctor_recognizes_path_fault_by_code() -> None:
-    assert has_path_fault("PathFault", NONSENSE)
-    assert not has_path_fault("", NONSENSE)
-
-
-def test_doctor_recognizes_path_fault_of_older_leader() -> None:
-    assert has_path_fault("", "not reached at 10.0.0.2")
-
-
 @pytest.mark.parametrize("cut", ["10.0.0.2", LARGE_PACKETS_LOST])
-def test_older_doctor_recognizes_path_fault(cut: str) -> None:
+def test_leader_gives_a_path_fault_its_code(cut: str) -> None:
     node = node_view(cut=(cut,), expires_in=86400)
-    assert (node.message_code, node.message.startswith("not reached at")) == ("PathFault", True)
+    assert node.message_code == "PathFault"
 
 
 # 9 to 11. Refusals
@@ -323,16 +281,10 @@ async def test_removal_comes_from_trailer() -> None:
     assert not isinstance(from_status(rpc_error(grpc.StatusCode.PERMISSION_DENIED, NONSENSE)), NotAMember)
 
 
-def test_removal_comes_from_text_of_older_server() -> None:
-    error = rpc_error(grpc.StatusCode.PERMISSION_DENIED, "node 'n3' is no member of this cluster")
-    assert isinstance(from_status(error), NotAMember)
-
-
-def test_older_agent_recognizes_its_removal() -> None:
+async def test_removed_agent_is_told_so() -> None:
     with pytest.raises(NotAMember) as raised:
         Authenticator("id", {}).authenticate(b"CN=n3,OU=node,O=hasys:id")
-    code, text, _ = to_status(raised.value)
-    assert (code, "is no member of this cluster" in text) == (grpc.StatusCode.PERMISSION_DENIED, True)
+    assert isinstance(await received(raised.value), NotAMember)
 
 
 @pytest.mark.parametrize("kind", ["Monitor", "종류/\n%41"])
@@ -341,19 +293,6 @@ async def test_unknown_kind_comes_from_trailer(kind: str) -> None:
     error = await received(UnknownKind(kind, NONSENSE))
     assert isinstance(error, UnknownKind)
     assert error.kind == kind
-
-
-def test_unknown_kind_comes_from_text_of_older_server() -> None:
-    error = from_status(rpc_error(grpc.StatusCode.INVALID_ARGUMENT, "kind 'Monitor' is unknown: use one of Group"))
-    assert isinstance(error, UnknownKind)
-    assert error.kind == "Monitor"
-
-
-def test_older_agent_and_manager_recognize_unknown_kind() -> None:
-    kind = "Future"
-    code, text, _ = to_status(_unknown_kind(kind))
-    assert (code, re.findall(r"kind '(\w+)' is unknown", text)) == (grpc.StatusCode.INVALID_ARGUMENT, [kind])
-    assert f"{kind!r} is unknown" in text
 
 
 async def code_in_browser(message: str, code: str = "") -> str:
@@ -366,13 +305,9 @@ async def test_denial_comes_from_code() -> None:
     assert await code_in_browser(NONSENSE) == ""
 
 
-async def test_denial_comes_from_text_of_older_server() -> None:
-    assert await code_in_browser("decides what the nodes run: an administrator writes it") == "AdministratorOnly"
-
-
-def test_older_web_page_recognizes_denials() -> None:
+def test_denials_have_their_code() -> None:
     group = pb.Object(group=pb.Group(metadata=pb.Metadata(name="web", labels={"team": "shop"})))
     group.group.spec.failover.reboot_failed_node = True
     faults = list(check_editor_changes(group, None, cast(Permissions, Mock()), ["team"]))
     assert {fault.field.partition(".")[0] for fault in faults} == {"spec", "metadata"}
-    assert all(f.code == "AdministratorOnly" and f.message.endswith("an administrator writes it") for f in faults)
+    assert all(f.code == "AdministratorOnly" for f in faults)

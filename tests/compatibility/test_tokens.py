@@ -11,7 +11,7 @@ import pytest
 
 from hasys.api.client.caller_certificate_identity import MANAGER, NODE, Caller
 from hasys.api.client.impersonation import UserIdentity
-from hasys.api.schema.errors import NO_ROLE, REASON
+from hasys.api.schema.errors import REASON
 from hasys.api.schema.unfinished_commands import GROUP_CHANGE
 from hasys.cli.commands import maintenance
 from hasys.cli.lazy_group import _exit
@@ -64,7 +64,6 @@ from hasys.workflows.postgresql import restore
         (DRILL_COMMAND_PREFIX, "hasys drill "),
         (LARGE_PACKETS_LOST, "any address with large packets"),
         (NOT_OBSERVED, "the manager did not observe the cluster"),
-        (NO_ROLE, "the client certificate names no role of hasys"),
         (RESYNCING, "it is brought up to date"),
         (SILENCED, "silenced"),
         (compat.NO_MAJORITY, "no majority: "),

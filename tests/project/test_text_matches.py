@@ -23,7 +23,7 @@ LISTED_CHARS = 60
 TOKENS = frozenset({
     "# hasys has installed this package on a Standby, where its s",
     "# hasys made this copy in place of a link to ", "^# hasys moved this file to {}/([a-z0-9-]+)/",
-    "the client certificate names no role of hasys", "name: mirror", "proven: true\n", "split brain",
+    "name: mirror", "proven: true\n", "split brain",
     "the file is set aside first", "the disk answers", "disk: ", 'comment "(hasys origin [^"]*)"', " via ", " GROUP",
     " NODE", "the manager did not observe the cluster", 'name="root" content=""', "hasys manager join",
     "# Written by hasys \\((\\w+)\\).*\\n", "# plan: ", "hasys drill ", "it drains", "not used here",

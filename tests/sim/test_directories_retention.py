@@ -14,11 +14,11 @@ from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_receiver import BACKUP_PREFIX
 from hasys.directories.protocol.verification import Verifier
 from hasys.directories.protocol.verification_report import MISMATCH_REASON
-from hasys.model import compat
 from tests.sim.directories.filesystem import Inode
 from tests.sim.directories.scripted import ScriptedWorld
 from tests.sim.directories.world import World, run_simulation
 from tests.sim.seeds import seed_range
+from tests.support.directories.verdicts import SAME_VERDICT
 
 SMALL_TEXT, LARGE_TEXT = "the same", "the same text in many blocks"
 
@@ -236,7 +236,7 @@ def test_random_faults_back_up_nothing_when_log_explains_every_difference(
     for seed in seed_range(6):
         keeps_everything.clear()
         world = run_simulation(seed, prepare=compare)
-        comparisons += sum(compat.REPLICA_SAME in line for line in world.log)
+        comparisons += sum(SAME_VERDICT in line for line in world.log)
         assert not [line for line in world.log if MISMATCH_REASON in line], seed
         assert {name for name, node in world.nodes.items() if node.disk.tree.inodes[2].names} <= keeps_everything, seed
     assert comparisons > 30

@@ -10,11 +10,11 @@ from hasys.directories.protocol.messages import VerificationPosition
 from hasys.directories.protocol.storage_interfaces import ApplyError
 from hasys.directories.protocol.verification_report import MISMATCH_REASON
 from hasys.directories.protocol.verification_set import VerificationSet, state_for_replica
-from hasys.model import compat
 from tests.sim.directories.filesystem import BLOCK_BYTES, FakeObjectStore
 from tests.sim.directories.scripted import ScriptedWorld
 from tests.sim.directories.world import World, run_simulation
 from tests.sim.seeds import seed_range
+from tests.support.directories.verdicts import SAME_VERDICT
 from tests.support.messages import has_message
 
 LARGE_BYTES, RATE = 400, 40
@@ -47,7 +47,7 @@ def _position(verifications: VerificationSet) -> VerificationPosition:
 
 
 def _verdicts(world: World) -> list[bool]:
-    return [compat.REPLICA_SAME in line for line in world.log if compat.REPLICA_SAME in line or MISMATCH_REASON in line]
+    return [SAME_VERDICT in line for line in world.log if SAME_VERDICT in line or MISMATCH_REASON in line]
 
 
 def _damage(world: ScriptedWorld, offset: int) -> None:

@@ -13,8 +13,8 @@ from urllib.parse import quote, unquote
 
 from hasys.api.client.impersonation import ON_BEHALF_KEY, REQUESTER_KEY, UserIdentity, decode_user
 from hasys.api.schema import string_formats
-from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
-from hasys.model import compat, key_generation
+from hasys.api.schema.errors import Denied, Invalid, NotAMember
+from hasys.model import key_generation
 from hasys.model.certificate_names import FIRST_FINGERPRINT, server_admin_name
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -36,7 +36,7 @@ CERTIFICATE_KEY = "hasys-certificate"
 REQUEST_ID_KEY = "hasys-request"
 """The metadata key for the ID of a mutating request.
 
-The client sends the same ID with every attempt, so that the request is applied at most once. Older servers ignore it.
+The client sends the same ID with every attempt, so that the request is applied at most once.
 """
 _MAX_REQUESTER_CHARACTERS = 200
 _REQUEST_ID = re.compile(r"[0-9a-f]{1,40}")
@@ -44,7 +44,7 @@ _REQUEST_ID = re.compile(r"[0-9a-f]{1,40}")
 LEADER_HEALTH_SERVICE = "hasys.leader"
 """The gRPC health service that reports whether the server knows a leader right now.
 
-The other health services tolerate a short election. Older servers respond with NOT_FOUND.
+The other health services tolerate a short election.
 """
 
 
@@ -209,12 +209,10 @@ class Authenticator:
             raise Denied(msg("authentication.other_cluster", "the client certificate belongs to another cluster"))
         role, name = attributes.get("OU", ""), attributes.get("CN", "")
         if role not in (ADMIN, NODE, USER, MANAGER) or not name:
-            raise Denied(msg("authentication.no_role", "{en_phrase}", en_phrase=NO_ROLE))
+            raise Denied(msg("authentication.no_role", "the client certificate names no role of hasys"))
         if role == NODE and name not in self._members:
             raise NotAMember(
-                msg(
-                    "authentication.not_a_member", "node {name!r} {en_phrase}", name=name, en_phrase=compat.NOT_A_MEMBER
-                )
+                msg("authentication.not_a_member", "node {name!r} is not a member of this cluster", name=name)
             )
         for server in self._get_removed_servers() if role == ADMIN else ():
             if name == server_admin_name(server) and server not in self._members:

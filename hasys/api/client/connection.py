@@ -114,19 +114,14 @@ class ServerConnection:
         return self.tunnel.probe(PROBE_INTERVAL_SECONDS * self.timeout_scale()) if self.tunnel is not None else None
 
     async def has_leader(self) -> bool:
-        """Return whether the server knows a leader again after a failure.
-
-        An older server cannot report this, and is assumed to know one once its penalty has expired.
-        """
-        response_type, now = health_pb2.HealthCheckResponse, asyncio.get_running_loop().time()
+        """Return whether the server knows a leader again after a failure."""
+        response_type = health_pb2.HealthCheckResponse
         check = self.unary("/grpc.health.v1.Health/Check", response_type)
         try:
             response = await await_response(
                 check(health_pb2.HealthCheckRequest(service=LEADER_HEALTH_SERVICE), timeout=CONNECT_TIMEOUT)
             )
-        except grpc.aio.AioRpcError as e:
-            return e.code() is grpc.StatusCode.NOT_FOUND and now >= self.penalized_until
-        except Unknown:
+        except grpc.aio.AioRpcError, Unknown:
             return False
         return bool(response.status == response_type.SERVING)
 

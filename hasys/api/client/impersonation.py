@@ -11,13 +11,13 @@ from hasys.model.coded_messages import msg
 ON_BEHALF_KEY = "hasys-on-behalf"
 """The metadata key whose value looks like ``{"person": "kim", "groups": ["operators"]}``.
 
-JSON escapes keep any name in ASCII. Older servers ignore the key. An elevated call adds ``"elevated": true``.
+JSON escapes keep any name in ASCII. An elevated call adds ``"elevated": true``.
 """
 
 REQUESTER_KEY = "hasys-requester"
 """The metadata key with which an administrator's certificate names, percent-encoded, who asked for a call.
 
-The name replaces the certificate's in the history, and has no effect on permissions. Older servers ignore the key.
+The name replaces the certificate's in the history, and has no effect on permissions.
 """
 REQUESTER_VARIABLE = "HASYS_REQUESTER"
 """The environment variable from which a client takes that name. It is set for the command of a task."""

@@ -17,7 +17,7 @@ from hasys.api.client.context import Context
 from hasys.api.client.impersonation import REQUESTER_KEY, REQUESTER_VARIABLE
 from hasys.api.client.retry import UNREACHABLE_TIMEOUT, Backoff, FirstResponseDeadline
 from hasys.api.client.tls import MAX_MESSAGE_BYTES, TlsIdentity
-from hasys.api.schema.errors import Older, Relist, TooLarge, from_status
+from hasys.api.schema.errors import Relist, TooLarge, from_status
 from hasys.api.schema.prose_fields import clear_codes_if_too_large
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
@@ -144,7 +144,7 @@ class ServerPool:
         deadline = started + timeout
         fallback: ResponseT | None = None
         last_error: HasysError | None = None
-        maybe_applied, backoff, older_servers = False, Backoff(lambda: self.spread), set[str]()
+        maybe_applied, backoff = False, Backoff(lambda: self.spread)
         while (remaining := deadline - loop.time()) > 0:
             try:
                 server = await self.find()
@@ -173,7 +173,7 @@ class ServerPool:
                     ) from None
                 if isinstance(error, NotFound) and maybe_applied and absent is not None:
                     return absent()
-                if e.code() not in _RETRYABLE_CODES and not self._can_try_newer_server(error, server, older_servers):
+                if e.code() not in _RETRYABLE_CODES:
                     if maybe_applied and changes and isinstance(error, Refused):
                         detail = msg(
                             "api_client.retry_refused",
@@ -258,11 +258,7 @@ class ServerPool:
         Raise errors that a retry cannot fix. Raise ``Unavailable`` if the first response does not arrive within
         ``Context.patience``.
         """
-        backoff, first_response, older_servers = (
-            Backoff(lambda: self.spread),
-            FirstResponseDeadline(self.context.patience),
-            set[str](),
-        )
+        backoff, first_response = Backoff(lambda: self.spread), FirstResponseDeadline(self.context.patience)
         while True:
             try:
                 server, responded = await self.find(), False
@@ -285,8 +281,6 @@ class ServerPool:
                     error = from_status(e)
                     if not responded:
                         server.penalize(error)
-                    if self._can_try_newer_server(error, server, older_servers):
-                        raise Unavailable(str(error)) from None
                     raise error from None
                 except asyncio.CancelledError:
                     if cancellation.is_task_cancelling() or self.closed:
@@ -302,15 +296,6 @@ class ServerPool:
             except (Unavailable, Unknown) as e:
                 first_response.raise_if_expired(e)
             await backoff.sleep()
-
-    def _can_try_newer_server(self, error: HasysError, server: ServerConnection, older_servers: set[str]) -> bool:
-        """Return whether ``server`` may be too old to know the caller's role and another server remains to be tried.
-
-        Record such a server in ``older_servers``.
-        """
-        if isinstance(error, Older):
-            older_servers.add(server.target)
-        return isinstance(error, Older) and not older_servers.issuperset(other.target for other in self.servers)
 
     async def _learn_leader(self, call: Any) -> None:
         """Prefer the leader that the call's trailing metadata names, if it is a known server."""

@@ -45,7 +45,7 @@ class JoinOffer:
     manager: bool = False
     """Whether the files are for a web manager named ``member``, which may run on any machine."""
     runs_groups: bool = False
-    """Whether the member is known to run groups. Older servers do not report it."""
+    """Whether the member is known to run groups."""
     from_virtual: bool = False
     """Whether the inviting machine is known to be a virtual machine or a cloud instance."""
 

@@ -5,7 +5,6 @@ The leader applies these rules to the cluster status. Clients apply them to stor
 
 from hasys.api.schema.kinds import Resource
 from hasys.api.schema.virtual_ip_interfaces import is_restricted_to_others
-from hasys.model import compat
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -22,13 +21,5 @@ def resource_state_and_node(resource: Resource) -> tuple[str, str]:
     An agent reports a resource that is restricted to other nodes as Running, so that the group can start without it.
     """
     state, node = resource.status.state, resource.status.node
-    return _hide_placeholder(state, node) if is_restricted_to_others(resource, node) else (state, node)
-
-
-def displayed_state_and_node(state: str, node: str, message: str) -> tuple[str, str]:
-    """Return the state and node to show for a resource of the cluster status. An older leader passes the report on."""
-    return _hide_placeholder(state, node) if compat.is_restricted_to_other_nodes(message) else (state, node)
-
-
-def _hide_placeholder(state: str, node: str) -> tuple[str, str]:
-    return ("Stopped", "") if state in ("Running", "Stopped") else (state, node)
+    is_placeholder = is_restricted_to_others(resource, node) and state in ("Running", "Stopped")
+    return ("Stopped", "") if is_placeholder else (state, node)

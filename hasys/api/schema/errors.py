@@ -10,7 +10,6 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref
-from hasys.model import compat
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg, restore_codes, transform_keeping_codes
 from hasys.model.errors import (
     CodedRefusal,
@@ -163,13 +162,6 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
     return code, str.__str__(text), tuple(trailing)  # gRPC rejects a subclass of ``str`` as the status text.
 
 
-NO_ROLE = "the client certificate names no role of hasys"
-
-
-class Older(Denied):
-    """The server may be too old to know the caller's role. During an upgrade, another server may know it."""
-
-
 def from_status(error: grpc.aio.AioRpcError) -> HasysError:
     """Convert a gRPC error to a hasys error.
 
@@ -179,15 +171,7 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
     pairs: Any = error.trailing_metadata() or ()
     trailing: dict[str, str | bytes] = dict(pairs)
     text = restore_codes(text, str(trailing.get(CODES, "")))
-    if text == NO_ROLE:
-        return Older(
-            msg(
-                "authentication.role_unknown_to_server",
-                "{cause}, or its role requires a later version: finish the upgrade first",
-                cause=text,
-            )
-        )
-    reason, _, argument = str(trailing.get(REASON) or compat.parse_grpc_error_reason(text)).partition("/")
+    reason, _, argument = str(trailing.get(REASON, "")).partition("/")
     match code:
         case grpc.StatusCode.PERMISSION_DENIED if reason == Code.NOT_A_MEMBER:
             return NotAMember(text)
@@ -261,7 +245,7 @@ def decode_faults(data: str | bytes | None) -> list[Fault]:
             Ref.of_key(entry.key),
             entry.field,
             restore_codes(entry.message, entry.codes),
-            entry.code or compat.parse_fault_code(entry.message),
+            entry.code,
         )
         for entry in message.faults
     ]

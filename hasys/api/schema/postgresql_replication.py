@@ -19,11 +19,6 @@ def max_lag_seconds(spec: pb.PostgreSQLSpec) -> float:
     return seconds(spec.max_lag) if spec.HasField("max_lag") else DEFAULT_MAX_LAG_SECONDS
 
 
-def has_replication_settings(spec: pb.PostgreSQLSpec) -> bool:
-    """Return whether the spec has a replication setting that older members do not know."""
-    return bool(spec.replication) or spec.HasField("max_lag") or spec.HasField("remote_synchronous")
-
-
 def check_replication(spec: pb.PostgreSQLSpec) -> Iterator[Problem]:
     """Yield the contradictions between the replication settings."""
     is_asynchronous = spec.replication == pb.PostgreSQLSpec.Asynchronous

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 
 from hasys.api.schema.adoption_view import is_with_other_manager
-from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.reasons import group_reason
 from hasys.model.coded_messages import concat, msg
@@ -23,15 +22,6 @@ _NOT_RECOVERABLE = (
 """These end by themselves, or need a repair that the group's reason names."""
 _MAX_NAMES = 8
 _Named = Sequence[api.GroupView] | Sequence[api.NodeView]
-
-
-def show_held_groups_as_serving(status: api.StatusResponse) -> None:
-    """Correct the status of a store of 0.4.0 without a leader, which calls even the groups that it serves Blocked."""
-    for group in status.groups:
-        if group.held_by and group.phase == Phase.BLOCKED:
-            group.phase, group.active = (Phase.DEGRADED if group.forced else Phase.RUNNING).value, group.held_by
-            if not group.forced:
-                set_prose(group, reason="")
 
 
 def is_serving(group: api.GroupView) -> bool:

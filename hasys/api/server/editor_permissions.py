@@ -14,7 +14,6 @@ from hasys.api.schema.kinds import RESOURCES, Ref, ref_of
 from hasys.api.schema.render import to_json
 from hasys.api.schema.user_roles import Permissions
 from hasys.api.server.config_audit_events import flatten
-from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.message_codes import Code
 from hasys.v1 import objects_pb2 as pb
@@ -58,8 +57,7 @@ def check_editor_changes(
                 f"spec.{field}",
                 msg(
                     "authorization.field_administrator_only",
-                    "determines what the nodes run: {en_phrase}",
-                    en_phrase=compat.ADMINISTRATOR_ONLY,
+                    "determines what the nodes run: an administrator writes it",
                 ),
                 Code.ADMINISTRATOR_ONLY,
             )
@@ -94,8 +92,7 @@ def _check_permission_labels(
                 f"metadata.labels.{key}",
                 msg(
                     "authorization.label_administrator_only",
-                    "determines who has access to the group: {en_phrase}",
-                    en_phrase=compat.ADMINISTRATOR_ONLY,
+                    "determines who has access to the group: an administrator writes it",
                 ),
                 Code.ADMINISTRATOR_ONLY,
             )

@@ -41,7 +41,7 @@ from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AG
 from hasys.api.server.ttl_changes import add_ttl_change
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import PolicyRecord
-from hasys.model import cluster_level, compat
+from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, HasysError, NotFound, Unavailable
@@ -611,7 +611,7 @@ def _unknown_kind(kind: str) -> UnknownKind:
         msg(
             "api.unknown_kind",
             "{cause}: use one of {names}",
-            cause=compat.format_unknown_kind(kind[:40]),
+            cause=f"kind {kind[:40]!r} is unknown",
             names=", ".join(KINDS),
         ),
     )

@@ -29,7 +29,6 @@ from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import format_overdue_drill
 from hasys.cli.output.proof_report import is_drill_refuted
 from hasys.cli.output.status_headline import describe_divergence, is_starting_alone
-from hasys.model import compat
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.message_codes import Code
 from hasys.model.placement_records import Phase
@@ -108,13 +107,12 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
                 )
     is_waiting = is_starting_alone(status)  # The messages would advise commands.
     for node in status.nodes:
-        code = node.message_code or compat.parse_node_message_code(node.message)
         if is_competing(node, status):
             yield MonitoringPluginStatus.WARNING, f"{node.name} is on another side of the cluster that also serves"
         elif node.state not in ("Ready", "Drained"):
             detail = f": {node.message}" if node.message and not is_waiting else ""
             yield MonitoringPluginStatus.WARNING, f"{node.name} is {node.state}{detail}"
-        elif node.state == "Ready" and node.message and code != Code.CERTIFICATE_EXPIRING:
+        elif node.state == "Ready" and node.message and node.message_code != Code.CERTIFICATE_EXPIRING:
             yield MonitoringPluginStatus.WARNING, f"{node.name}: {node.message}"
         expires_at = node.certificate_ends.ToDatetime(UTC) if node.HasField("certificate_ends") else None
         if expires_at is not None and expires_at - now < CERTIFICATE_WARNING_PERIOD:

@@ -1,12 +1,10 @@
 """``hasys cluster site checklist``: print the steps for a takeover by another site."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 
 import click
 from rich.cells import cell_len, set_cell_size
 
-from hasys.api.schema.errors import Invalid
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
@@ -46,9 +44,7 @@ async def _fetch_checklist_data(
     cluster: ClusterClient,
 ) -> tuple[api.StatusResponse, list[pb.VirtualIP], list[pb.DnsName]]:
     addresses = [obj.virtual_ip for obj in (await cluster.list("VirtualIP")).objects]
-    dns_names = list[pb.DnsName]()
-    with suppress(Invalid):  # An older server does not know this kind.
-        dns_names = [obj.dns_name for obj in (await cluster.list("DnsName")).objects]
+    dns_names = [obj.dns_name for obj in (await cluster.list("DnsName")).objects]
     return await cluster.status(), addresses, dns_names
 
 

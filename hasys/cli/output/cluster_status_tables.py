@@ -8,7 +8,6 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from hasys.api.schema.competing_survivors import describe_competing_survivors
-from hasys.api.schema.displayed_status import displayed_state_and_node
 from hasys.api.schema.json_output import (
     format_failover_bound,
 )
@@ -330,7 +329,7 @@ def list_part_rows(group: api.GroupView) -> Iterator[list[Text]]:
         yield from map(_farm_instance_row, group.seats)
         return
     for resource in group.resources:
-        state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
+        state, node = resource.state, resource.node
         problems = list(describe_configuration_problems(database_argument(group, resource), resource.database))
         verifications = map(describe_verification, resource.copies)
         facts = (get_prose(resource, "message"), *summarize_database(resource.database), *problems, *verifications)

@@ -7,7 +7,6 @@ from rich.console import Group as Stack
 from rich.console import RenderableType
 from rich.text import Text
 
-from hasys.api.schema.displayed_status import displayed_state_and_node
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import detection_of, format_time, seconds
 from hasys.api.schema.reasons import redundancy_reason
@@ -213,7 +212,7 @@ def _list_part_problems(group: api.GroupView, status: api.StatusResponse, lost: 
     if group.seats or not (status.cluster.quorum or group.active):
         return
     for resource in (resource for resource in group.resources if resource.node not in lost):
-        state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
+        state, node = resource.state, resource.node
         if state == "Stopped" and not node and not (group.stopped or is_down(group)):
             continue  # It belongs to other nodes.
         is_explained = state == "Failed" and f": {resource.message}" in group.reason and not is_start_pending(group)

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from rich.cells import cell_len, set_cell_size
 
-from hasys.api.schema.displayed_status import displayed_state_and_node, resource_state_and_node
+from hasys.api.schema.displayed_status import resource_state_and_node
 from hasys.api.schema.kinds import Resource, kind_name, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
@@ -138,13 +138,12 @@ def _step_cells(name: str, steps: dict[str, Resource], views: dict[str, api.Reso
     view = views.get(name, api.ResourceView(name=name))
     step = steps.get(name)
     if step is None:
-        state, node = displayed_state_and_node(view.state, view.node, get_prose(view, "message"))
-        return (f"  {view.kind}/{name}", state, node or "-", "-", "-", get_prose(view, "message"))
+        return (f"  {view.kind}/{name}", view.state, view.node or "-", "-", "-", get_prose(view, "message"))
     status = step.status
     exit_code = str(status.exit_code) if status.exited else "-"
     message = get_prose(view, "message") or get_prose(status, "message")
     state, node = resource_state_and_node(step)
-    state, node = displayed_state_and_node(view.state or state or "Stopped", view.node or node, message)
+    state, node = view.state or state or "Stopped", view.node or node
     restarts = msg("top.restart_count", " (restarted {restarts}x)", restarts=status.restarts) if status.restarts else ""
     message += restarts
     return (

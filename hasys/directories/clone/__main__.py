@@ -9,7 +9,7 @@ from pathlib import Path
 
 from hasys.directories.clone.messages import CloneFailed, CloneRequest, send_to_agent
 from hasys.directories.clone.passes import POLL_SECONDS, GroupCloner
-from hasys.directories.clone.worker_link import AgentLink, DirectLink, WorkerLink
+from hasys.directories.clone.worker_link import DirectLink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.util import dataclass_json
@@ -22,10 +22,7 @@ def main() -> None:
     Path("/proc/self/oom_score_adj").write_text("1000")
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
-    links: dict[str, WorkerLink] = {
-        group: AgentLink(request.older_worker) if request.older_worker else DirectLink(Path(request.run_dir), group)
-        for group in request.groups
-    }
+    links = {group: DirectLink(Path(request.run_dir), group) for group in request.groups}
     cloner = GroupCloner(request, links, lambda: _exit_when_dismissed(0))
     try:
         send_to_agent(cloner.run())

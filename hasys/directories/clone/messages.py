@@ -37,8 +37,6 @@ class CloneRequest:
     groups: Mapping[str, tuple[str, ...]]
     """The paths of each group."""
     is_backup: bool
-    older_worker: WorkerReply | None = None
-    """Describes a worker that records no changes, and that only the agent can freeze."""
     homes: Mapping[str, str] = field(default_factory=dict)
     """The directory on the spare disk for each path that does not hold its own clone."""
     quiesces: bool = False
@@ -46,11 +44,6 @@ class CloneRequest:
 
     def command(self) -> tuple[str, ...]:
         return sys.executable, "-P", "-m", "hasys.directories.clone", dataclass_json.encode(self).decode()
-
-
-@dataclass(frozen=True, slots=True)
-class FreezeStep:
-    """Asks the agent to freeze an older worker or, the next time, to thaw it. It answers with a ``WorkerReply``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +73,7 @@ class CloneFailed:
     text: str
 
 
-type ToAgent = FreezeStep | QuiesceStep | CloneReady | CloneFailed
+type ToAgent = QuiesceStep | CloneReady | CloneFailed
 
 
 def send_to_agent(message: ToAgent) -> None:

@@ -12,7 +12,7 @@ from hasys.directories.clone import disk_space, messages
 from hasys.directories.clone.change_set import ChangeSet
 from hasys.directories.clone.messages import CloneReady, CloneRequest, WorkerReply
 from hasys.directories.clone.tree_copy import MAX_ENTRIES, TreeCopier
-from hasys.directories.clone.worker_link import WorkerLink
+from hasys.directories.clone.worker_link import DirectLink
 from hasys.directories.clone.workspace import Workspace
 from hasys.directories.paths import RESTORE_MARKER
 from hasys.linux import priority
@@ -39,7 +39,7 @@ class _FreezeExpiredError(Exception):
 class GroupCloner:
     """Makes the clones for one request. Methods raise ``Refused``, ``OSError`` and ``sqlite3.Error``."""
 
-    def __init__(self, request: CloneRequest, links: Mapping[str, WorkerLink], on_poll: Callable[[], None]) -> None:
+    def __init__(self, request: CloneRequest, links: Mapping[str, DirectLink], on_poll: Callable[[], None]) -> None:
         """``links`` leads to the worker of each group. ``on_poll`` is called regularly while files are copied."""
         self._request, self._links, self._on_poll = request, links, on_poll
         self._changes = {path: ChangeSet(MAX_ENTRIES) for paths in request.groups.values() for path in paths}

@@ -2,12 +2,9 @@
 
 import json
 import socket
-import sys
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Protocol
 
-from hasys.directories.clone import messages
 from hasys.directories.clone.change_set import ChangeSet
 from hasys.directories.clone.messages import WorkerReply
 from hasys.directories.paths import clone_socket_path
@@ -17,14 +14,6 @@ from hasys.util import dataclass_json
 
 REPLY_TIMEOUT_SECONDS = 120.0
 """The worker may be waiting for a busy disk."""
-
-
-class WorkerLink(Protocol):
-    def request(self, request: bytes, changes: Mapping[str, ChangeSet]) -> WorkerReply:
-        """Send a request, and add the reported changes to the sets of their paths. Raises ``Refused``."""
-
-    def close(self) -> None:
-        """Let the worker stop recording."""
 
 
 class DirectLink:
@@ -37,6 +26,7 @@ class DirectLink:
         self._socket.connect_ex(str(clone_socket_path(run_dir, group)))  # The first request reports a failure.
 
     def request(self, request: bytes, changes: Mapping[str, ChangeSet]) -> WorkerReply:
+        """Send a request, and add the reported changes to the sets of their paths. Raises ``Refused``."""
         try:
             self._socket.send(request)
             descriptors = socket.recv_fds(self._socket, 1, 1)[1]
@@ -61,22 +51,3 @@ class DirectLink:
 
     def close(self) -> None:
         self._socket.close()
-
-
-class AgentLink:
-    """Stands in for an older worker, which the agent freezes. Every pass has to walk the whole tree."""
-
-    def __init__(self, description: WorkerReply) -> None:
-        self._description = description
-
-    def request(self, request: bytes, changes: Mapping[str, ChangeSet]) -> WorkerReply:
-        for item in changes.values():
-            item.is_complete = False
-        if request == messages.TAKE:
-            return self._description
-        messages.send_to_agent(messages.FreezeStep())
-        reply: WorkerReply = dataclass_json.decode(WorkerReply, sys.stdin.buffer.readline())
-        return reply
-
-    def close(self) -> None:
-        """Do nothing, because the worker records nothing."""

@@ -26,7 +26,6 @@ from hasys.directories.protocol.resync_sender import ResyncOptions, ResyncSender
 from hasys.directories.protocol.storage_interfaces import AccessError
 from hasys.directories.protocol.verification import Verifier
 from hasys.directories.protocol.verification_set import VerificationSet
-from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import Add, Drop, Settle
 from hasys.model.message_codes import DIFFERENT, SAME
@@ -232,10 +231,8 @@ class ReplicaSet:
         self.verifications.on_dropped(peer.node)
         text = msg(
             "directory_replica.out_of_sync",
-            "{en_replica} {node} {en_phrase}: {reason}",
-            en_replica=compat.REPLICA_ON,
+            "the replica on {node} is out of sync: {reason}",
             node=peer.node,
-            en_phrase=compat.REPLICA_DIFFERENT,
             reason=reason,
         )
         self._on_event(ReplicaEvent(text, peer.node, DIFFERENT))

@@ -1,7 +1,6 @@
 """Describe the findings of a verification for the administrator."""
 
 from hasys.directories.protocol.verification import Verifier
-from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import escape_to_one_line
 
@@ -12,10 +11,8 @@ def describe_identical(node: str) -> str:
     """Say that the replica on ``node`` equals the primary's."""
     return msg(
         "directory_replica.verified",
-        "{en_replica} {node} {en_phrase}",
-        en_replica=compat.REPLICA_ON,
+        "the replica on {node} was compared: it is the same",
         node=node,
-        en_phrase=compat.REPLICA_SAME,
     )
 
 

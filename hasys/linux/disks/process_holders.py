@@ -17,7 +17,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.linux import procfs, syscalls
-from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
 
@@ -55,9 +54,7 @@ class HolderProcess:
     name: str
 
     def __str__(self) -> str:
-        return msg(
-            "disk_holder.process", "{en_phrase}{pid} ({name})", en_phrase=compat.PROCESS, pid=self.pid, name=self.name
-        )
+        return msg("disk_holder.process", "process {pid} ({name})", pid=self.pid, name=self.name)
 
 
 @value_class

@@ -54,10 +54,7 @@ class UncommittedEventPoller:
 
     async def _poll(self, server: ServerConnection, status: api.StatusResponse) -> None:
         newest = status.cluster.uncommitted_event
-        if not status.cluster.observed:  # Version 0.4.0 reports only the events about backups, in its status.
-            if events := [objects.Object(event=event) for view in status.groups for event in view.backup.unrecorded]:
-                await self._on_events(events)
-        elif newest and newest != self._listed.get(server.target):
+        if newest and newest != self._listed.get(server.target):
             request = api.ListRequest(
                 kind="Event", consistency=api.Observed, events=api.EventFilter(after=self._get_cursor())
             )

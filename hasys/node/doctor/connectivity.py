@@ -17,7 +17,7 @@ from hasys.guard.event_loop import EventLoop
 from hasys.guard.lease_sockets import LeaseSockets
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest, decode, encode
 from hasys.lease.wire import DatagramRefused, parse_secret
-from hasys.model import compat, key_generation
+from hasys.model import key_generation
 from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError
 from hasys.model.message_codes import Code
@@ -144,11 +144,6 @@ def _check_paths_for_udp_loss(
         )
 
 
-def has_path_fault(code: str, message: str) -> bool:
-    """Return whether the message in a node's status reports that some traffic does not reach the node."""
-    return (code or compat.parse_node_message_code(message)) == Code.PATH_FAULT
-
-
 def _reported_path_problems(config: NodeConfig) -> list[str]:
     """Return the cluster's status messages about members that are not reachable on every network."""
     from hasys.api.client import Client, from_node_config
@@ -159,7 +154,7 @@ def _reported_path_problems(config: NodeConfig) -> list[str]:
         return [
             concat(n.name, ": ", restore_codes(n.message, n.codes))
             for n in status.nodes
-            if has_path_fault(n.message_code, n.message)
+            if n.message_code == Code.PATH_FAULT
         ]
 
     try:

@@ -12,7 +12,6 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.reasons import group_reason
 from hasys.api.schema.service_state import TAKEOVER_SECONDS, is_failing_over, is_start_imminent, is_start_pending
 from hasys.api.schema.unfinished_commands import describe_record, is_replacement
-from hasys.model import compat
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.message_codes import Code, ReasonKind
 from hasys.model.placement_records import Phase
@@ -311,7 +310,7 @@ class _Diagnosis:
                 plan.waits += (_describe(group), *_describe_starting_resources(group))
         elif not self._propose_start(group):
             plan.obstacles.append(_describe(group))
-            incomplete = map(describe_incomplete_data, self._nodes_with_incomplete_data(group))
+            incomplete = map(describe_incomplete_data, sorted(list_incomplete_replicas(group)))
             plan.findings += (concat(group.name, ": ", text) for text in incomplete)
 
     def _propose_start(self, group: api.GroupView) -> bool:
@@ -368,13 +367,6 @@ class _Diagnosis:
     def _candidates(self, group: api.GroupView) -> list[str]:
         return [name for name in sorted(group.nodes) if name in self._nodes and self._request.node in ("", name)]
 
-    def _nodes_with_incomplete_data(self, group: api.GroupView) -> list[str]:
-        nodes = list_incomplete_replicas(group)
-        if compat.parse_incomplete_flag(get_prose(group, "reason")):
-            assignment = self._stored(group.name).status.assignment
-            nodes.add(assignment.node or assignment.last_node)
-        return sorted(nodes)
-
     def _loss_risk(self, group: api.GroupView, node: str, cause: str) -> Risk:
         """Advise starting another server only if one of the group's servers may be off."""
         has_lost_node = any(name not in self._nodes or self._nodes[name].state == "Lost" for name in group.nodes)
@@ -382,7 +374,7 @@ class _Diagnosis:
 
     def _accepted(self, group: api.GroupView, *actions: Action) -> Iterator[tuple[Step, Forecast]]:
         """Yield the operations that the leader would accept, beginning with its own choice of the node."""
-        incomplete = self._nodes_with_incomplete_data(group)  # It would accept these too, but the start would fail.
+        incomplete = sorted(list_incomplete_replicas(group))  # It would accept these too, but the start would fail.
         candidates = [name for name in self._candidates(group) if name not in incomplete]
         for step in (Step(action, group.name, node) for action in actions for node in ("", *candidates)):
             if (forecast := self._situation.forecasts.get(step)) and forecast.target in candidates:

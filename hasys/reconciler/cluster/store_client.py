@@ -183,13 +183,13 @@ class StoreClient:
         await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
 
     async def report_divergence(self, group: str, writes: Sequence[pb.DivergedWrites]) -> None:
-        """Add diverged writes to the status of a group. An older leader ignores them. Raises ``HasysError``."""
+        """Add diverged writes to the status of a group. Raises ``HasysError``."""
         path, report = "/hasys.v1.Resources/Report", api_pb2.DivergenceReport(writes=writes)
         request = api_pb2.ReportRequest(node=self._node, divergences={group: report})
         await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
 
     async def report_ended_refusal(self, group: str, epoch: int) -> None:
-        """Report that the cause of a refused start has ended. An older leader ignores it. Raises ``HasysError``."""
+        """Report that the cause of a refused start has ended. Raises ``HasysError``."""
         path = "/hasys.v1.Resources/Report"
         request = api_pb2.ReportRequest(node=self._node, ended_refusals={group: epoch})
         await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)

@@ -17,7 +17,6 @@ import anyio
 
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import ETHERNET, Link
-from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import is_instance, multicast_mac
 from hasys.model.value_class import value_class
@@ -54,7 +53,7 @@ class FarmSettings:
 
 def is_sending_probes(status: pb.ResourceStatus) -> bool:
     """Return whether a live node sends probes, judging by the status that its :class:`FarmInstanceIP` reports."""
-    return status.state == State.RUNNING.value or status.probing or compat.parse_probing_flag(status.message)
+    return status.state == State.RUNNING.value or status.probing
 
 
 def belongs_to_group(assigned: AssignedAddress, group: str, *, farm: bool) -> bool:
@@ -221,7 +220,7 @@ class FarmInstanceIP(Driver):
                     "multicast snooping blocks client traffic to {interface}; disable it on the bridge or switch",
                     interface=link.name,
                 )
-            message = msg("virtual_ip.no_multicast", "{en_phrase}{cause}", en_phrase=compat.NO_MULTICAST, cause=cause)
+            message = msg("virtual_ip.no_multicast", "deaf: {cause}", cause=cause)
             self.set_state(State.STARTING, message, probing=True)
 
     def _probe_and_list_unreachable_nodes(self, link: Link, now: float) -> str | None:

@@ -21,7 +21,7 @@ from hasys.linux.disks import non_process_holders
 from hasys.linux.disks.device import Disk, WriteHold
 from hasys.linux.disks.luns import luns_of, sibling_volumes_command
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
-from hasys.model import compat, mount_table
+from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.mount_table import Mount
 from hasys.resources.volume.path_watch import PathWatch
@@ -241,7 +241,7 @@ class MountManager:
             msg("shared_disk.unmount_blocked_on_io", "the unmount is waiting for the disk")
         ]
         blocker = lines[-1][:MAX_ERROR_CHARS]
-        return UnmountResult(blocker, mount_table.PROCESSES_LINE in lines or compat.has_processes(blocker))
+        return UnmountResult(blocker, mount_table.PROCESSES_LINE in lines)
 
     async def has_failed(self, mount: Mount) -> bool:
         """Return whether the file system has shut down or lost its disk without the mount table showing it."""

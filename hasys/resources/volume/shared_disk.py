@@ -17,7 +17,6 @@ from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux import selinux
 from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
-from hasys.model import compat
 from hasys.model import mount_table as tables
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -502,8 +501,7 @@ class SharedDiskDriver(Driver):
         warning = findings and (
             msg(
                 "shared_disk.running_move_blocked",
-                "running; {en_phrase}{reason}",
-                en_phrase=compat.MOVE_BLOCKED,
+                "running; a move would fail: {reason}",
                 reason=findings,
             )
             if is_blocked

@@ -18,7 +18,6 @@ from hasys.config import GATEWAY, NodeConfig
 from hasys.conversion.records import reason_message, stored_reason
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.policy_change import PolicyRecord
-from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.detection import detection_seconds
@@ -257,9 +256,7 @@ class StatusBuilder:
         result.cut.extend(entry for entry in unreachable if PathFault.parse(entry).kind is LostTraffic.ALL)
         if unreachable and not message:
             addresses = join_texts(", ", map(describe_path_fault, unreachable))
-            message = msg(
-                "node_status.path_fault", "{en_phrase} {addresses}", en_phrase=compat.NOT_REACHED, addresses=addresses
-            )
+            message = msg("node_status.path_fault", "not reached at {addresses}", addresses=addresses)
             message, result.message_code = message + partial_packet_loss_advice(unreachable), Code.PATH_FAULT
         message = message or (self._engine.status().message if name == self._name else "")
         if not message and (warning := _clock_warning(self.metrics.get(name), self._name)):
@@ -509,9 +506,8 @@ def _certificate_warning(node: str, status: pb.NodeStatus, now: float) -> str:
     day = status.certificate_ends.ToDatetime().strftime("%Y-%m-%d")
     return msg(
         "node_status.renew_certificate",
-        "{en_phrase} expires on {date} and was not renewed automatically; if the clocks are right, run 'hasys cluster "
-        "cert renew --member {node}' on a server that has the CA key",
-        en_phrase=compat.CERTIFICATE,
+        "its certificate expires on {date} and was not renewed automatically; if the clocks are right, run 'hasys "
+        "cluster cert renew --member {node}' on a server that has the CA key",
         date=day,
         node=node,
     )

@@ -11,7 +11,6 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.replica_progress import describe_replica_progress
-from hasys.model import compat
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
 from hasys.model.in_sync_set import RESYNCING
@@ -76,8 +75,7 @@ def replica_views(
             replica.state, why = "Behind" if record.members else "Unknown", _NODE_LOST if is_lost else ""
         elif report.state == "Broken" or (modified and not report.directory.notes.joining):
             replica.state, why = "Broken", get_prose(report, "message")
-            is_missing = report.directory.path_missing or compat.parse_path_missing_flag(why)
-            if primary is not None and primary.state == "Writing" and not is_missing:
+            if primary is not None and primary.state == "Writing" and not report.directory.path_missing:
                 why = with_rebuild_advice(why, group.metadata.name, node)
         elif not record.members:
             replica.state = "Unknown"

@@ -48,7 +48,9 @@ async def _find_copied_holds(cluster: Client, members: Mapping[str, Sequence[pb.
     )
 
     async def ask(node: str) -> Sequence[str]:
-        with suppress(HasysError):  # An older node, or a user who may not call nodes, must not prevent the deletion.
+        with suppress(
+            HasysError
+        ):  # An unreachable node, or a user who may not call nodes, must not prevent the deletion.
             return (await call_step(cluster, node, service_steps.copied_holds(groups))).warnings
         return ()
 

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.prose_fields import get_prose
-from hasys.model import compat
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown, code_of
 from hasys.model.message_codes import Code
@@ -236,7 +235,7 @@ async def _check_data_suits_remaining_members(client: Client, name: str) -> None
     try:
         await client.remove_member(name)
     except Refused as refusal:
-        if code_of(refusal) == Code.DATA_NEEDS_THIRD_VOTER or compat.is_data_unsuitable(str(refusal)):
+        if code_of(refusal) == Code.DATA_NEEDS_THIRD_VOTER:
             raise
 
 

@@ -44,7 +44,7 @@ class SiteSwitchoverPlan:
     leader: api.NodeView
     """The member that will lead at the new site."""
     destinations: Mapping[str, str]
-    """The node at the new site on which each group can start. An older leader reports none."""
+    """The node at the new site on which each group can start."""
 
 
 async def advance_generation(cluster: Client, timeout: float, on_progress: ProgressCallback = ignore_progress) -> None:

@@ -8,12 +8,11 @@ import pytest
 from hasys.lab.cluster import address_manifest, application_manifest
 from hasys.lab.shell import run, until
 from hasys.lab.switch import port_name
-from hasys.model.compat import NO_MULTICAST
 from hasys.model.farm_names import multicast_mac
 from tests.proofs import proves
 from tests.support.lab.farm_service import SERVER_SCRIPT, count_answers, wait_served_by
 from tests.support.lab.instrumented import Cluster, Lab
-from tests.support.messages import pattern
+from tests.support.messages import english, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, proves("S1a")]
 
@@ -59,7 +58,10 @@ def test_three_nodes_share_one_address_and_survive_loss_of_one(lab: Lab, cluster
     deaf = min({"n1", "n3"} - {relay})
     set_multicast_flooding(lab, deaf, "off")
     wait_served_by(lab, {"n1", "n2", "n3"} - {deaf}, 20)
-    assert re.search(NO_MULTICAST + pattern("virtual_ip.multicast_not_received"), cluster.hasys("status", "-o", "json"))
+    assert re.search(
+        english("virtual_ip.no_multicast", cause="") + pattern("virtual_ip.multicast_not_received"),
+        cluster.hasys("status", "-o", "json"),
+    )
     set_multicast_flooding(lab, deaf, "on")
     wait_served_by(lab, {"n1", "n2", "n3"}, 20)
     lab.machines[relay].power_off()

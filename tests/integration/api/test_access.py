@@ -457,9 +457,7 @@ async def test_editor_can_change_settings_but_not_what_nodes_execute(two_groups:
         change(desired.application.spec)
         with pytest.raises(Invalid) as raised:
             await kim.apply([desired])
-        assert str(raised.value) == f"Application/shop: {field}: " + english(
-            "authorization.field_administrator_only", en_phrase="an administrator writes it"
-        )
+        assert str(raised.value) == f"Application/shop: {field}: " + english("authorization.field_administrator_only")
     web = await kim.get("Group", "web")
     web.group.metadata.labels["team"] = "b"
     with pytest.raises(Invalid, match=r"metadata\.labels\.team: " + pattern("authorization.label_administrator_only")):

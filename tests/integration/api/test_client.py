@@ -12,7 +12,7 @@ import pytest
 
 from hasys.api.client import Client, Context, connection, from_node_config, load_context
 from hasys.api.client.connection import LONG_KEEPALIVE_SECONDS
-from hasys.api.schema.errors import NO_ROLE, Denied, TooLarge
+from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.status_service import StatusService
 from hasys.model.errors import ConfigRefused, TimedOut, Unavailable, Unknown, Unreached
@@ -57,21 +57,6 @@ async def test_client_skips_server_that_is_down(cluster: Cluster) -> None:
     await cluster.members["n1"].stop()
     cluster.elect("n2")
     assert len((await client.list("Node")).objects) == 3
-
-
-async def test_client_skips_older_server_that_does_not_know_caller_role(cluster: Cluster) -> None:
-    def deny_role(*_: object, **__: object) -> object:
-        raise Denied(NO_ROLE)
-
-    cluster.elect("n3")
-    client = await cluster.client()
-    for name, remaining in (("n1", 2), ("n2", 1), ("n3", 0)):
-        cluster.members[name].server._auth.authenticate = deny_role  # type: ignore[method-assign]
-        if remaining:
-            assert len((await client.list("Node")).objects) == 3
-            assert (await anext(client.watch(["Node"]))).changes
-    with pytest.raises(Denied, match=pattern("authentication.role_unknown_to_server")):
-        await client.list("Node")
 
 
 async def test_client_does_not_wait_for_unresponsive_server(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -46,9 +46,7 @@ async def test_watch_of_member_ends_when_it_is_removed(cluster: Cluster) -> None
     watch = client.watch(["Node"])
     await anext(watch)
     remove_member(cluster, "n3")
-    with pytest.raises(
-        Denied, match=pattern("authentication.not_a_member", name="'n3'", en_phrase="is no member of this cluster")
-    ):
+    with pytest.raises(Denied, match=pattern("authentication.not_a_member", name="'n3'")):
         await asyncio.wait_for(drain_stream(watch), TIMEOUT_SECONDS)
 
 
@@ -59,13 +57,9 @@ async def test_watch_forwarded_by_removed_member_ends(cluster: Cluster) -> None:
     await anext(watch)
     await anext(status)
     remove_member(cluster, "n3")
-    with pytest.raises(
-        Denied, match=pattern("authentication.not_a_member", name="'n3'", en_phrase="is no member of this cluster")
-    ):
+    with pytest.raises(Denied, match=pattern("authentication.not_a_member", name="'n3'")):
         await asyncio.wait_for(drain_stream(watch), TIMEOUT_SECONDS)
-    with pytest.raises(
-        Denied, match=pattern("authentication.not_a_member", name="'n3'", en_phrase="is no member of this cluster")
-    ):
+    with pytest.raises(Denied, match=pattern("authentication.not_a_member", name="'n3'")):
         await asyncio.wait_for(drain_stream(status), TIMEOUT_SECONDS)
 
 

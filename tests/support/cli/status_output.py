@@ -4,7 +4,6 @@ import io
 from contextlib import redirect_stdout
 from datetime import UTC, datetime
 
-from hasys.api.schema.service_state import show_held_groups_as_serving
 from hasys.cli.commands import check, status
 from hasys.cli.output.printing import print_renderables
 from hasys.v1 import api_pb2 as api
@@ -13,17 +12,11 @@ from hasys.v1 import api_pb2 as api
 def format_status(view: api.StatusResponse, output: str = "table", group: str = "") -> str:
     """Return what ``hasys status`` prints to a pipe."""
     with redirect_stdout(io.StringIO()) as printed:
-        print_renderables([status._render(_completed(view), group, output)])
+        print_renderables([status._render(view, group, output)])
     return printed.getvalue()
 
 
 def format_check(view: api.StatusResponse) -> tuple[int, str]:
     """Return the exit status and the output of ``hasys check``."""
-    level, line = check.format_result(_completed(view), datetime.now(UTC))
+    level, line = check.format_result(view, datetime.now(UTC))
     return level, f"{line}\n"
-
-
-def _completed(view: api.StatusResponse) -> api.StatusResponse:
-    copy = api.StatusResponse.FromString(view.SerializeToString())
-    show_held_groups_as_serving(copy)
-    return copy

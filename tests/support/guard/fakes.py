@@ -478,6 +478,8 @@ class GuardHarness:
         )
         self.guard = Guard(deps, state)
         self._version = 0
+        self.replaceable: tuple[str, ...] = ()
+        """The groups that the leader says it would start on another node."""
 
     def grant(self, undisputed: float | None = None, /, **groups: tuple[int, int]) -> None:
         """Reply to the last keep-alive with a grant of the given groups, each as ``(epoch, version)``."""
@@ -485,7 +487,7 @@ class GuardHarness:
         self._version += 1
         granted = tuple((g, e, v) for g, (e, v) in groups.items())
         grant = Grant("demo", "n2", 1, "n1", last.seq, last.nonce, self._version, 0.0, TIMING.ttl, granted)
-        self.guard.on_datagram(encode(replace(grant, undisputed=undisputed), KEY))
+        self.guard.on_datagram(encode(replace(grant, undisputed=undisputed, replaceable=self.replaceable), KEY))
 
     def advance(self, seconds: float, **groups: tuple[int, int]) -> None:
         """Advance the clock while the agent is alive and the leader answers every keep-alive with a grant of

@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 
-from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Node
 from hasys.model.message_codes import Reason, ReasonKind
 from hasys.model.placement_records import GroupRecord, NodeRecord, OperationRecord
@@ -49,5 +48,5 @@ def condition_at(node: Node, now: float, view: ClusterView) -> NodeCondition:
 
 
 def has_reason(record: GroupRecord, kind: ReasonKind, *nodes: str) -> bool:
-    """Return whether the record has this typed reason, and whether a client derives the same one from the text."""
-    return record.typed_reason == Reason(kind, nodes) == compat.derive_reason(record.reason)
+    """Return whether the record has this typed reason."""
+    return record.typed_reason == Reason(kind, nodes)

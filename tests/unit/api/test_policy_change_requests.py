@@ -197,7 +197,7 @@ def test_drbd_under_arbiter_needs_two_networks_unless_it_is_already_set_up(addre
         with pytest.raises(Refused, match=pattern("validation.volume_needs_two_networks")):
             planner(log, N1, N2).set_policy(ARBITER)
     else:
-        assert planner(log, N1, N2).set_policy(ARBITER).target == ARBITER
+        assert planner(log, N1, N2).set_policy(ARBITER).target == replace(ARBITER, ttl=1)
 
 
 def test_third_voter_stays_while_a_group_with_a_replica_command_runs() -> None:
@@ -300,4 +300,4 @@ def test_gateway_needs_consent_once_a_node_has_reported_a_hypervisor() -> None:
     with pytest.raises(Refused, match=pattern("assumption.virtual_risk", names="n2: VMware")):
         planner(log, N1, N2).set_policy(gateway)
     assert planner(log, N1, N2).set_policy(gateway, accepts_loss=True).target == gateway
-    assert planner(log, N1, N2).set_policy(ARBITER).target == ARBITER
+    assert planner(log, N1, N2).set_policy(ARBITER).target == replace(ARBITER, ttl=1)

@@ -1,7 +1,6 @@
 """Tests for what the command line prints about the tasks of the manager's forms."""
 
 import asyncio
-from dataclasses import replace
 from typing import cast
 from unittest.mock import Mock
 
@@ -25,24 +24,21 @@ class NoPackages(Dpkg):
         return ""
 
 
-def report_fixes(needed: Prerequisites, *, is_older_node: bool = False) -> list[str]:
+def report_fixes(needed: Prerequisites) -> list[str]:
     """Return the commands for n2 in the JSON of a proposal."""
     findings = check_prerequisites(needed, NoPackages(), has_unit=False) + Findings(("run: anything",))
-    sent = dataclass_json.encode(replace(findings, fixes=()) if is_older_node else findings)
+    sent = dataclass_json.encode(findings)
     received = dataclass_json.decode(Findings, sent).on_node("n2")
     fixes = cast(dict[str, list[str]], ProposalReport(fixes=list(received.fixes)).to_json()["fixes"])
     assert list(fixes) == ["n2"]
     return fixes["n2"]
 
 
-@pytest.mark.parametrize("is_older_node", [False, True])
 @pytest.mark.parametrize(("uid", "start"), [(823, "useradd --system --uid 823"), (58_123, "useradd --uid 58123")])
-def test_fixes_create_the_user_before_the_package_can_choose_another_id(
-    uid: int, start: str, is_older_node: bool
-) -> None:
+def test_fixes_create_the_user_before_the_package_can_choose_another_id(uid: int, start: str) -> None:
     user = Account("nosuchshop", uid, "nogroup", "/var/lib/shop")
     needed = Prerequisites("n1", "shop.service", packages={"shop": "1"}, users=(user,))
-    add_user, install = report_fixes(needed, is_older_node=is_older_node)
+    add_user, install = report_fixes(needed)
     assert (add_user.partition(" --gid ")[0], install) == (start, "apt install shop -y")
 
 

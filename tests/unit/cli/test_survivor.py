@@ -185,15 +185,6 @@ def test_server_that_has_also_continued_alone_is_not_called_down() -> None:
     assert not [word for word in ("is down", "Lost", "node replace") if word in output + format_check(view)[1]]
 
 
-def test_group_that_an_older_store_holds_is_running(hasys: Run, pair: SimulatedCluster) -> None:
-    pair.give_status(view := waiting(""))
-    view.cluster.observed, view.groups[0].held_by = False, "n1"
-    output, check = hasys("status").stdout, hasys("check")
-    assert has_message(output, "headline.serving", names="crm", node="n1")
-    assert "hasys recover" not in output
-    assert (check.exit_code, "groups=1;" in check.stdout) == (1, True)
-
-
 def _break_primary(view: api.StatusResponse) -> None:
     view.groups[0].resources[0].copies[0].state = "Broken"
     view.groups[0].resources[0].message = "/srv/crm does not exist"

@@ -259,7 +259,7 @@ def test_connected_but_unresponsive_agent_is_not_reported_as_alive(harness: Guar
 
 def test_groups_are_fenced_when_agent_is_absent_beyond_grace_period(harness: GuardHarness) -> None:
     hold_group(harness)
-    absent_since = harness.loop.time
+    absent_since, harness.replaceable = harness.loop.time, ("web",)
     while harness.loop.time < absent_since + TIMING.agent_grace - 0.1:
         harness.loop.advance(0.02)
         harness.grant(web=(1, 7))
@@ -292,7 +292,7 @@ def test_announced_restart_extends_grace_period_of_agent(
     harness: GuardHarness, announced: float, connected: float, expected: float
 ) -> None:
     hold_group(harness)
-    now = harness.loop.time
+    now, harness.replaceable = harness.loop.time, ("web",)
     harness.guard.deps.agent_restart_announced_at = lambda: now + announced
     harness.guard.agent_connected_at = now + connected
     assert seconds_until_fenced_without_agent(harness) == pytest.approx(expected + 0.5, abs=0.6)

@@ -106,9 +106,8 @@ def test_leader_epoch_replaces_override_without_interruption(harness: GuardHarne
     assert harness.machine.agents_killed == 0
     assert harness.state_file.saved.overrides == {}
     assert harness.state_file.saved.plans["web"].permitted
-    assert end_causes(harness) == [english("guard_override.adopted", en_phrase="the leader took it over", epoch=6)]
+    assert end_causes(harness) == [english("guard_override.adopted", epoch=6)]
     assert [report.adopted for report in override_reports(harness)] == [False, True]
-    assert end_causes(harness)[0].startswith("the leader took it over"), "the test that an older agent applies"
     assert harness.events("oath-ended") == [{"event": "oath-ended", "group": "web", "epoch": 5}]
 
 

@@ -27,11 +27,6 @@ def reply_to(harness: GuardHarness, request: ProbeRequest) -> None:
     )
 
 
-def test_no_probes_are_sent_until_all_stores_support_them(harness: GuardHarness) -> None:
-    harness.loop.advance(2.0)
-    assert harness.sockets.probes == {N2: [], W: []}
-
-
 def test_store_that_answers_only_small_probes_is_reported_lost_for_large(harness: GuardHarness) -> None:
     for _ in range(round(5.0 / INTERVAL_SECONDS)):
         harness.advance(INTERVAL_SECONDS)  # the leader answers, so nothing is urgent

@@ -30,12 +30,12 @@ def stopped_group(name: str) -> Group:
     return Group(name, (Candidate("n2"),), record=GroupRecord(Assignment("", 2, stopped=True), Phase.STOPPED))
 
 
-def decide_for(*groups: Group, now: float = NOW, farms: bool = False) -> DecisionSummary:
+def decide_for(*groups: Group, now: float = NOW) -> DecisionSummary:
     nodes = {name: builders.make_node(name, now) for name in ("n1", "n2")}
     view = ClusterView(
         PROFILES["default"], leader_since=0.0, silent_since=0.0, now=now, groups={g.name: g for g in groups}
     )
-    return decide(replace(view, nodes=nodes, farms=farms), now)
+    return decide(replace(view, nodes=nodes), now)
 
 
 def test_dependencies_are_sorted_first_and_cycles_terminate() -> None:

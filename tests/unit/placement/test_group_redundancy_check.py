@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model import compat
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Role
 from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase
@@ -145,7 +144,7 @@ def test_dependence_on_the_majority_has_a_typed_reason(is_needed: bool, is_conne
     view = serving_view(SINCE, with_changes(healthy_node("n2", SINCE), connected=True), witness, needed=is_needed)
     view = replace(view, now=SINCE)
     problem = explain_not_redundant(view.groups["web"], view)
-    assert classify_problem(problem, view.groups["web"], view) == expected == compat.derive_reason(problem)
+    assert classify_problem(problem, view.groups["web"], view) == expected
 
 
 def test_a30_brief_store_outage_is_not_reported() -> None:

@@ -1,7 +1,7 @@
 """Write and read the reply of a step.
 
-A node answers in ``RunResult.reply`` if the client asks for that and the cluster level allows it. Otherwise the reply
-is part of the command's output, of which only the end is stored.
+A node answers in ``RunResult.reply`` if the client asks for that. Otherwise the reply is part of the command's output,
+of which only the end is stored.
 """
 
 from collections.abc import Iterator

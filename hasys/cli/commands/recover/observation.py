@@ -19,7 +19,6 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.conversion.placement_input import group_of
 from hasys.conversion.records import replica_metadata_of
 from hasys.directories.storage.local_replica import read_lag
-from hasys.model import compat
 from hasys.model.coded_messages import concat, msg
 from hasys.model.drbd_status import STAND_ALONE
 from hasys.model.errors import ConfigRefused, HasysError, Refused, Unavailable, Unknown, Unreached
@@ -206,7 +205,7 @@ async def _find_held_instances(cluster: Client, status: api.StatusResponse) -> d
         for obj in (await cluster.list(kind)).objects
         if (resource := unwrap_resource(obj)) is not None
         for node, report in resource.status.copies.items()
-        if node in alive and (report.held_for_quarantine or compat.parse_held_flag(get_prose(report, "message")))
+        if node in alive and report.held_for_quarantine
     }
 
 
@@ -272,14 +271,13 @@ async def _fetch_forecast(cluster: Client, step: Step, *, is_diverged: bool) -> 
     except Invalid:  # The operation does not apply to this kind of group.
         return None
     if response.needs:
-        refusal = get_prose(response, "message")
-        loss = get_prose(response, "loss") or compat.parse_refused_loss(refusal) or refusal
+        loss = get_prose(response, "loss") or get_prose(response, "message")
         spec.accept_loss = True
         return Forecast(step.node, loss, bool((await cluster.what_if(api.WhatIfRequest(operation=spec))).needs))
     group = next((group for group in response.groups if group.name == step.group), None)
     if response.refused or group is None:
         return None
-    loss = get_prose(group, "loss") or compat.parse_predicted_loss(get_prose(group, "reason"))
+    loss = get_prose(group, "loss")
     return Forecast(step.node if is_forced else group.target, loss)
 
 

@@ -1,4 +1,4 @@
-"""The requests to the helper process, ``python -m hasys.features.backups.restic``. It reads one from its standard input.
+"""The requests to the helper process of this package, which reads one from its standard input.
 
 During an upgrade, the caller can be older than the helper, so these classes are only extended.
 """

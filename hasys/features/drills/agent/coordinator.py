@@ -110,7 +110,7 @@ class DrillCoordinator:
 
         ``freeze`` returns a context in which this node's replica of a group's directories does not change, and which
         yields the age of the data. ``open_replica`` returns this node's replica of a database. ``clone`` clones
-        directories and returns that age, or None if an older worker leaves only the passes by ctime.
+        directories and returns that age, or None if their changes cannot be recorded.
         """
         self._node, self._cache, self._freeze, self._open_replica = node, cache, freeze, open_replica
         self._cgroup = Cgroup(base_cgroup.path / DIRECTORY_NAME)

@@ -146,7 +146,7 @@ class ProofDriller:
             if not from_backup:
                 return await self._drill_and_record(groups, timeout, DrillInconclusive)
             report = await self._drill(groups, timeout, from_backup)
-            report.from_backup = any(map(self._find_monitors, report.groups))  # An older leader would store the field.
+            report.from_backup = any(map(self._find_monitors, report.groups))
             return report
 
     @asynccontextmanager

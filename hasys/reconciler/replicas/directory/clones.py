@@ -4,20 +4,19 @@ import logging
 import subprocess
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import anyio
 from anyio.abc import Process
 from anyio.streams.buffered import BufferedByteReceiveStream
 
 from hasys.directories.clone import location, messages, spare_disk
-from hasys.directories.clone.messages import CloneFailed, CloneReady, CloneRequest, WorkerReply
-from hasys.directories.control_protocol import MAX_LINE_BYTES, Role, State
+from hasys.directories.clone.messages import CloneFailed, CloneReady, CloneRequest
+from hasys.directories.control_protocol import MAX_LINE_BYTES, Role
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.worker_supervisor import WorkerSupervisor
-from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.util import dataclass_json
 
 log = logging.getLogger(__name__)
@@ -42,12 +41,12 @@ async def clone_for_backup(
     """Update the clones that backups keep, and leave them unchanged during the block. Raises ``Refused``.
 
     If the replica needs their space, the block is cancelled, and ``Refused`` is raised as well. The moment of the
-    clones lies within ``quiescence``, except with an older worker, whose every pass takes as long as the first.
+    clones lies within ``quiescence``.
     """
     state = worker.state
     if state is None or state.role != Role.WRITING:
         state = await worker.require_consistent_secondary()
-    elif not state.records_changes:
+    if not state.records_changes:
         raise Refused(
             msg(
                 "directory_clone.older_primary",
@@ -58,33 +57,25 @@ async def clone_for_backup(
             )
         )
     paths = tuple(directory.spec.path for directory in worker.directories())
-    older_worker = None if state.records_changes else _describe_older_worker(state)
     disk = spare_disk.find_spare_disk()
     homes = {path: spare_disk.home_of(disk, context.local.cluster, path) for path in paths if disk}
     trees = {path: f"{homes.get(path, path)}/{location.BACKUP_SUBDIR}" for path in sorted(paths)}
-    quiescence = None if older_worker else quiescence
-    request = CloneRequest(
-        str(context.local.run_dir), {worker.group: paths}, True, older_worker, homes, bool(quiescence)
-    )
-    try:
-        async with _start(request) as clone:
-            if quiescence:
+    request = CloneRequest(str(context.local.run_dir), {worker.group: paths}, True, homes, bool(quiescence))
+    async with _start(request) as clone:
+        if quiescence:
+            await clone.receive()
+            async with quiescence:
+                await clone.acknowledge()
                 await clone.receive()
-                async with quiescence:
-                    await clone.send(None)
-                    await clone.receive()
-            while (ready := await clone.receive()) is None:
-                await _freeze_older_worker(worker, clone)
-            log.debug("%s: %s", worker.group, ready)
-            data_time = ready.frozen_at if state.role == Role.WRITING else await _find_data_time(worker, ready)
-            with anyio.CancelScope() as scope:
-                context.tasks.start_soon(clone.cancel_on_failure, scope)
-                yield BackupClone(trees, data_time, ready.workers[worker.group].exclusions)
-            if scope.cancelled_caught:
-                raise Refused(clone.failure)
-    finally:
-        if older_worker is not None:  # It would not remove them when the disk fills up.
-            location.start_removing_clones(paths, force=False)
+        ready = await clone.receive()
+        assert ready is not None
+        log.debug("%s: %s", worker.group, ready)
+        data_time = ready.frozen_at if state.role == Role.WRITING else await _find_data_time(worker, ready)
+        with anyio.CancelScope() as scope:
+            context.tasks.start_soon(clone.cancel_on_failure, scope)
+            yield BackupClone(trees, data_time, ready.workers[worker.group].exclusions)
+        if scope.cancelled_caught:
+            raise Refused(clone.failure)
 
 
 async def clone_for_drill(
@@ -114,22 +105,6 @@ async def _find_data_time(worker: WorkerSupervisor, ready: CloneReady) -> float:
     return ready.frozen_at
 
 
-def _describe_older_worker(state: State) -> WorkerReply:
-    exclusions = {directory.path: directory.exclude for directory in state.directories}
-    return WorkerReply("", exclusions, state.notes.until if state.notes else 0)
-
-
-async def _freeze_older_worker(worker: WorkerSupervisor, clone: _CloneProcess) -> None:
-    reply = _describe_older_worker(await worker.require_consistent_secondary())
-    try:
-        async with worker.freeze_replica():
-            await clone.send(reply)
-            await clone.receive()
-    except ReplicaChangedDuringFreeze as error:
-        reply = replace(reply, refusal=str(error))
-    await clone.send(reply)
-
-
 class _CloneProcess:
     def __init__(self, process: Process) -> None:
         assert process.stdin is not None
@@ -137,9 +112,9 @@ class _CloneProcess:
         self._input, self._output = process.stdin, BufferedByteReceiveStream(process.stdout)
         self.failure: str = msg("agent.drill_clone_failed", "cannot clone the directories")
 
-    async def send(self, reply: WorkerReply | None) -> None:
+    async def acknowledge(self) -> None:
         with suppress(anyio.BrokenResourceError, OSError):  # The next receive reports it.
-            await self._input.send((dataclass_json.encode(reply) if reply else b"") + b"\n")
+            await self._input.send(b"\n")
 
     async def receive(self) -> CloneReady | None:
         """Return the result, or None for a request to freeze or thaw. Raises ``Refused``."""

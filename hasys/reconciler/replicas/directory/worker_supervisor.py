@@ -31,7 +31,6 @@ from hasys.directories.storage.local_replica import mark_replica_unmanaged
 from hasys.directories.worker_client import WorkerConnection, WorkerGone, connect, worker_command
 from hasys.linux import procfs
 from hasys.linux.cgroup import is_frozen
-from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import CopySet
@@ -138,10 +137,9 @@ class ReplicaVerification:
 
     def on_message(self, event: control_protocol.Event) -> None:
         """Record the result in a message from the worker. Unrelated messages are ignored."""
-        replica, verdict = (event.replica, event.verdict) if event.verdict else compat.parse_replica_verdict(event.text)
-        if replica in self._pending:
-            self._pending.remove(replica)
-            (self._same if verdict == SAME else self._different).append(event.text)
+        if event.verdict and event.replica in self._pending:
+            self._pending.remove(event.replica)
+            (self._same if event.verdict == SAME else self._different).append(event.text)
 
     @property
     def is_done(self) -> bool:

@@ -271,15 +271,13 @@ def test_clone_that_does_not_fit_goes_to_the_spare_disk(pair: Environment, spare
     assert not tree.exists()
 
 
-def test_older_worker_is_frozen_by_the_agent_and_keeps_no_clone(pair: Environment) -> None:
+def test_worker_that_records_no_changes_is_refused(pair: Environment) -> None:
     n2 = pair.nodes[1]
 
     async def run_agent() -> None:
         async with anyio.create_task_group() as tasks:
             context: Any = SimpleNamespace(local=n2, tasks=tasks)
-            async with clone_for_backup(context, supervise(n2, records_changes=False)) as clone:
-                assert clone.excluded == {str(n2.path): ()}
-                assert_cloned(n2)
+            with pytest.raises(Refused, match=pattern("directory_clone.older_primary")):
+                await clone_for_backup(context, supervise(n2, records_changes=False)).__aenter__()
 
     anyio.run(run_agent)
-    wait_until_removed(n2)

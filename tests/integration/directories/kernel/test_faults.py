@@ -11,8 +11,8 @@ import pytest
 
 from hasys.directories import control_protocol
 from hasys.directories.protocol.verification_report import MISMATCH_REASON
-from hasys.model import compat
 from tests.support.directories.environment import Environment, create_environment, snapshot_tree, wait_until
+from tests.support.directories.verdicts import SAME_VERDICT
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -143,7 +143,7 @@ def test_verification_detects_and_repairs_silent_corruption(pair: Environment) -
     n1, n2 = pair.nodes
     pair.assert_identical()
     n1.send(control_protocol.Verify())
-    wait_until(lambda: compat.REPLICA_SAME in n1.event_log(), "the copies are compared", n1)
+    wait_until(lambda: SAME_VERDICT in n1.event_log(), "the copies are compared", n1)
     n2.corrupt("first")
     n1.send(control_protocol.Verify())
     wait_until(

@@ -13,10 +13,10 @@ import pytest
 
 from hasys.directories.control_protocol import PeerStatus, VerificationStatus, Verify
 from hasys.directories.fuse import mount
-from hasys.model import compat
 from hasys.model.message_codes import DIFFERENT
 from hasys.model.weekly_hours import WeeklyHours
 from tests.support.directories.environment import NEVER_DROPPED, Node, create_environment, wait_until
+from tests.support.directories.verdicts import SAME_VERDICT
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -57,7 +57,7 @@ def test_position_survives_the_end_of_the_window_a_switchover_and_a_power_loss(t
         env.wait_in_sync(n1, n2)
         wait_until(lambda: _status(n2).bytes_done >= done, "the next worker has the position", n2)
         _configure(n2, compare_hours=())
-        wait_until(lambda: compat.REPLICA_SAME in n2.event_log(), "it ends", n2)
+        wait_until(lambda: SAME_VERDICT in n2.event_log(), "it ends", n2)
         wait_until(lambda: n2.state.nodes["n1"].verification is None, "the progress disappears", n2)
 
 
@@ -94,4 +94,4 @@ def test_file_that_the_kernel_forgets_during_its_verification_is_no_mismatch(tmp
         mount.remount(str(n1.path))  # This evicts the unused inodes.
         _configure(n1, compare_limit=0)
         wait_until(lambda: any(event.verdict for event in n1.events), "it ends", n1)
-        assert compat.REPLICA_SAME in n1.event_log()
+        assert SAME_VERDICT in n1.event_log()

@@ -12,9 +12,9 @@ import pytest
 
 from hasys.directories import control_protocol
 from hasys.directories.storage import standby_read_only_mount
-from hasys.model import compat
 from hasys.model.errors import Refused
 from tests.support.directories.environment import NEVER_DROPPED, create_environment, snapshot_tree, wait_until
+from tests.support.directories.verdicts import SAME_VERDICT
 from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -107,7 +107,7 @@ def test_periodic_verification_stays_due_across_a_restart_of_the_group(tmp_path:
         os.close(directory)
         n1.start()
         n1.promote()
-        wait_until(lambda: compat.REPLICA_SAME in n1.event_log(), "it is compared", n1)
+        wait_until(lambda: SAME_VERDICT in n1.event_log(), "it is compared", n1)
 
 
 def test_replica_is_fully_compared_after_its_view_was_made_writable(tmp_path: Path) -> None:

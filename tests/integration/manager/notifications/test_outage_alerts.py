@@ -65,7 +65,8 @@ async def test_backup_alert_of_a_lone_survivor_is_sent_once(harness: Notificatio
     await harness.advance(20)
     harness.take_subjects()
     alert = event("MassChangeDetected", harness.now, node="n2")
-    unrecorded = deepcopy(alert)  # Version 0.4.0 repeats it in each status, without an ID.
+    alert.id = "n2-1"
+    unrecorded = deepcopy(alert)
     unrecorded.ClearField("metadata")
     await harness.receive(unrecorded, unrecorded)
     await harness.advance(310)

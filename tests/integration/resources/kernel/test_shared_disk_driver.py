@@ -13,7 +13,6 @@ from hasys.guard.fence import LinuxMachine
 from hasys.guard.fence_plan_entries import MountEntry
 from hasys.linux.disks.device import is_in_use, number_of
 from hasys.linux.netlink import RouteNetlink
-from hasys.model import compat
 from hasys.resources.driver import MountTarget, State, TemporaryError
 from hasys.resources.volume import shared_disk
 from tests.proofs import proves
@@ -271,7 +270,7 @@ async def test_obstacle_to_release_is_reported_while_running(
         loop = sh("sh", "-ec", attach, "attach", harness.mount_point)
         try:
             advice = english("disk_holder.loop_device", image="in.img", name=Path(loop).name)
-            expected = english("shared_disk.running_move_blocked", en_phrase=compat.MOVE_BLOCKED, reason=advice)
+            expected = english("shared_disk.running_move_blocked", reason=advice)
             await until(lambda: driver.condition.message == expected)
             assert harness.events == [f"CannotLetGo: {advice}"]
         finally:

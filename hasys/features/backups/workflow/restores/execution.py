@@ -20,7 +20,6 @@ from hasys.features.backups.workflow.restores.planning import (
     read_snapshots,
 )
 from hasys.features.backups.workflow.restores.software import SoftwarePlan, finish_software, request_software
-from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.data_restore import (
     ACCEPTED,
@@ -305,7 +304,7 @@ class GroupRestore:
             ).status
             if status.state == "Succeeded":
                 return
-            if not (status.group_was_moving or compat.parse_moving_flag(get_prose(status, "message"))):
+            if not status.group_was_moving:
                 break
         raise OperationFailed(get_prose(status, "message"))
 
