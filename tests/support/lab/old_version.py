@@ -1,16 +1,12 @@
 """An earlier commit of hasys in its own virtual environment, and a cluster whose members can be upgraded from it."""
 
 import fcntl
-import hashlib
 import json
 import os
-import re
 import shutil
 import signal
 import subprocess
 import sys
-import sysconfig
-import venv
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -21,6 +17,11 @@ from tests.support.lab.exclusive_resources import exclusive_resources_of
 from tests.support.lab.instrumented import Cluster, Lab
 
 OLD_COMMIT = os.environ.get("HASYS_OLD", "194744553")
+"""The start of a rolling upgrade: 0.6.0, or a later commit."""
+RELEASED_MAINS = ("9096a1b", "72836f7e", "5144097a", "4b9a1772", "9fe53334d")
+"""The commits whose stored data every later version must open."""
+SYSTEM_PYTHON = "/usr/bin/python3"
+"""The packages up to 0.6.0 ran on the distribution's Python."""
 NEW_ENVIRONMENT = Path(sys.prefix)
 """The environment of the version under test."""
 STEP_TIMEOUT_SECONDS = 90.0
@@ -29,16 +30,14 @@ STEP_TIMEOUT_SECONDS = 90.0
 
 def install_old_version(commit: str = OLD_COMMIT) -> Path:
     """Return an environment that has the commit and the libraries of its lock file. It is cached in the current one."""
-    lock = (ROOT / "requirements.lock").read_bytes()
     revision = _resolve(commit)
-    key = hashlib.sha256(f"{revision} {NEW_ENVIRONMENT} {sys.version}".encode() + lock).hexdigest()[:16]
-    directory = NEW_ENVIRONMENT / "old-versions" / key
+    directory = NEW_ENVIRONMENT / "old-versions" / revision
     directory.parent.mkdir(exist_ok=True)
     with (directory.parent / "lock").open("w") as mutex:
         fcntl.flock(mutex, fcntl.LOCK_EX)  # Tests in other processes wait for the same installation.
         if not (directory / "complete").exists():
             shutil.rmtree(directory, ignore_errors=True)
-            _install(revision, directory, lock)
+            _install(revision, directory)
             (directory / "complete").touch()
     return directory / "venv"
 
@@ -51,28 +50,19 @@ def _resolve(commit: str) -> str:
         raise LabError(f"the upgrade tests need commit {commit}; {advice} ({error})") from None
 
 
-def _install(revision: str, directory: Path, current_lock: bytes) -> None:
+def _install(revision: str, directory: Path) -> None:
     source, environment = directory / "source", directory / "venv"
     source.mkdir(parents=True)
     archive = subprocess.run(["git", "-C", ROOT, "archive", revision], capture_output=True, check=True).stdout
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-    inside = ("env", "-C", str(source))
-    if _pins((source / "requirements.lock").read_bytes()) <= _pins(current_lock):
-        # A path in a .pth file is not searched for further .pth files, so the current hasys stays invisible.
-        venv.create(environment, symlinks=True)
-        (packages,) = environment.glob("lib/python*/site-packages")
-        (packages / "old.pth").write_text(f"{source}\n{sysconfig.get_path('purelib')}\n")
-        run(*inside, python(environment), "setup.py", "-q", "build_ext", "--inplace", timeout=600)
-        if (source / "hasys/locale/ko.po").exists() and not (source / "hasys/locale/ko.mo").exists():
-            run(*inside, python(environment), "-m", "tools.messages", "--compile", timeout=600)
-    else:  # Without PYTHON, the commit chooses an interpreter for which its libraries were built.
-        run(*inside, f"VENV={environment}", "PYTHON=", "APT=", "sh", "tools/setup.sh", timeout=1200)
-    loaded = _evaluate(environment, "hasys.directories.native._native", "__file__")
-    assert Path(loaded).is_relative_to(source), f"the old environment loads {loaded}"
+    run(SYSTEM_PYTHON, "-m", "venv", str(environment), timeout=600)
+    if revision.startswith(RELEASED_MAINS[0]):  # Its lock file needs a newer pip than Debian 12 has.
+        run(python(environment), "-m", "pip", "install", "--quiet", "--upgrade", "pip", timeout=600)
+    run("env", "-C", str(source), f"VENV={environment}", "APT=", "sh", "tools/setup.sh", timeout=1200)
 
 
-def _pins(lock: bytes) -> set[bytes]:
-    return set(re.findall(rb"^[\w.\[\],-]+==\S+", lock, re.M))
+def _with_old_flags(words: Sequence[str]) -> list[str]:
+    return ["--out" if word == "--save-to" else word for word in words]
 
 
 def python(environment: Path) -> str:
@@ -82,10 +72,6 @@ def python(environment: Path) -> str:
 def hasys(environment: Path) -> tuple[str, ...]:
     """Return the command that starts the hasys of an environment."""
     return (python(environment), "-P", "-m", "hasys")
-
-
-def _evaluate(environment: Path, module: str, name: str) -> str:
-    return run(python(environment), "-P", "-c", f"import {module}; print({module}.{name})").strip()
 
 
 class UpgradableCluster(Cluster):
@@ -101,7 +87,7 @@ class UpgradableCluster(Cluster):
         super().__init__(lab, witness=witness, options=options)
 
     def _run_offline(self, *words: str) -> None:
-        run(*hasys(self.old), *words, timeout=STEP_TIMEOUT_SECONDS)
+        run(*hasys(self.old), *_with_old_flags(words), timeout=STEP_TIMEOUT_SECONDS)
 
     def _link(self, name: str) -> Path:
         return self.lab.record.data / f"{name}.venv"
@@ -118,7 +104,7 @@ class UpgradableCluster(Cluster):
 
     def old_command(self, *argv: str) -> list[str]:
         """Return a command line for the old version's client."""
-        return [*hasys(self.old), "--context", str(self.client_settings), *argv]
+        return [*hasys(self.old), "--context", str(self.client_settings), *_with_old_flags(argv)]
 
     def apply_as_old(self, manifest: str) -> None:
         """Apply manifests with the old version's client, so that the stored objects are those that it would create."""
@@ -156,7 +142,7 @@ class UpgradableCluster(Cluster):
     def wait_upgraded(self) -> None:
         """Wait until the cluster has noticed that every member runs the new version."""
         assert {self.version(name, "store") for name in self.members} == {"new"}
-        if int(_evaluate(self.old, "hasys.api.schema.max_supported_cluster_level", "LEVEL")) < LEVEL:
-            until(
-                lambda: "LevelRaised" in self.event_reasons(), STEP_TIMEOUT_SECONDS, "the event LevelRaised", every=0.5
-            )
+        until(lambda: self._level() == LEVEL, STEP_TIMEOUT_SECONDS, "the cluster level to rise", every=0.5)
+
+    def _level(self) -> int:
+        return int(json.loads(self.hasys("config", "get", "cluster", "demo", "-o", "json"))["status"]["level"])
