@@ -514,7 +514,7 @@ class Task(_message.Message):
     errors: _builtins.str
     """The end of the standard error, at most 64 KiB."""
     join_command: _builtins.str
-    """The last `hasys join` command that the task has printed, or empty. Nodes up to 0.3.1 do not set the field."""
+    """The last `hasys join` command that the task has printed, or empty."""
     @_builtins.property
     def spec(self) -> Global___TaskSpec: ...
     @_builtins.property
@@ -2727,7 +2727,7 @@ class ClusterView(_message.Message):
     member: _builtins.str
     """Without a majority: the responding member, if `GroupView.held_by` is complete for it. Otherwise empty."""
     observed: _builtins.bool
-    """Without a majority: the status includes what the guard and the agent of `member` observe. Older members omit it."""
+    """Without a majority: the status includes what the guard and the agent of `member` observe."""
     uncommitted_event: _builtins.str
     """With `observed`: the ID of the newest event that this node has yet to commit. List the events when it changes."""
     arbiter: _builtins.str
@@ -3363,7 +3363,7 @@ class GroupView(_message.Message):
 
     @_builtins.property
     def typed_reason(self) -> _objects_pb2.TypedReason:
-        """The cause that `reason` describes. Absent if the leader runs 0.4.0 or earlier."""
+        """The cause that `reason` describes."""
 
     @_builtins.property
     def diverged_writes(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.DivergedWrites]:
@@ -3371,7 +3371,7 @@ class GroupView(_message.Message):
 
     @_builtins.property
     def typed_alone(self) -> _objects_pb2.TypedReason:
-        """The cause that `alone` describes. Absent if the leader runs 0.4.0 or earlier."""
+        """The cause that `alone` describes."""
 
     def __init__(
         self,
@@ -3463,7 +3463,7 @@ class GroupBackupView(_message.Message):
 
     @_builtins.property
     def unrecorded(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Event]:
-        """Without a majority: the latest events about backups that this node could not record."""
+        """Always empty. List the events with the consistency Observed instead."""
 
     def __init__(
         self,

@@ -79,7 +79,7 @@ class Hello(_message.Message):
     serves: _builtins.bool
     """The sender follows a leader that may let groups run."""
     level: _builtins.int
-    """The sender's feature level. See hasys/model/cluster_level.py. 0 means 1."""
+    """The sender's feature level. See hasys/model/cluster_level.py."""
     survivor_term: _builtins.int
     """The Membership.survivor_term of the sender's generation, if that has left the receiver behind. Otherwise 0."""
     served_alone: _builtins.bool
@@ -323,9 +323,7 @@ class HeartbeatAnswer(_message.Message):
     received: _builtins.int
     """The last index of the log in memory."""
     @_builtins.property
-    def sight(self) -> Global___Sight:
-        """Absent if the sender runs an older version."""
-
+    def sight(self) -> Global___Sight: ...
     def __init__(
         self,
         *,
