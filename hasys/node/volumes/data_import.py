@@ -1,6 +1,5 @@
 """Copy the contents of a directory on this node to a new volume that will be mounted in its place."""
 
-import math
 import os
 import shutil
 import tempfile
@@ -61,15 +60,6 @@ def disk_usage(directory: str) -> int:
     return int(volumes_host.run("du", "-s", "-B1", directory, timeout=UNTIL_STALLED).split()[0])
 
 
-def import_directory(plan: VolumePlan, directory: str) -> bool:
-    """Copy ``directory`` to the volume, leaving the source unchanged. Return False if the volume already had files.
-
-    An interrupted copy resumes. Raises :class:`Refused`.
-    """
-    with mounted(plan) as mount_point:
-        return copy_if_volume_unused(mount_point, directory)
-
-
 def remove_abandoned_mount(plan: VolumePlan) -> None:
     """Unmount the volume if a copy that was killed has left it mounted. Raises :class:`Refused`."""
     if (current_mount := provisioning.find_mount_point(plan.device)).startswith(TEMP_MOUNT_PREFIX):
@@ -93,18 +83,6 @@ def mounted(plan: VolumePlan) -> Iterator[Path]:
         volumes_host.run("umount", mount_point, timeout=UNTIL_STALLED)
         os.rmdir(mount_point)  # never recursively: it may still be mounted
         provisioning.demote(plan)
-
-
-def copy_if_volume_unused(mount_point: Path, directory: str) -> bool:
-    """Copy ``directory`` to the mounted volume and return True, or return False if the volume has been in use."""
-    if is_staged := stage_copy(mount_point, directory):
-        commit_copy(mount_point)
-    return is_staged
-
-
-def stage_copy(mount_point: Path, directory: str) -> bool:
-    """Bring the staged copy of ``directory`` up to date and return True, or False if the volume has been in use."""
-    return stage_part(mount_point, directory, math.inf)["is_unused"]
 
 
 def stage_part(mount_point: Path, directory: str, seconds: float = PART_SECONDS) -> CopyProgress:

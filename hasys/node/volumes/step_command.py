@@ -58,11 +58,6 @@ def first(text: str) -> None:
     provisioning.initialize_first_replica(plan)
 
 
-def stage(text: str, folder: str) -> bool:
-    with data_import.mounted(from_json(text)) as mount_point:
-        return data_import.stage_copy(mount_point, folder)
-
-
 def stage_part(text: str, folder: str) -> steps.CopyProgress:
     with data_import.mounted(from_json(text)) as mount_point:
         return data_import.stage_part(mount_point, folder)
@@ -153,8 +148,6 @@ def get_handlers() -> Handlers:
             steps.make.handled_by(lambda text, node: provisioning.provision_replica(from_json(text), node)),
             steps.first.handled_by(first),
             steps.used.handled_by(lambda folder: data_import.disk_usage(folder)),
-            steps.fill.handled_by(lambda text, folder: data_import.import_directory(from_json(text), folder)),
-            steps.stage.handled_by(stage),
             steps.stage_part.handled_by(stage_part),
             steps.commit.handled_by(commit),
             steps.state.handled_by(state),

@@ -90,8 +90,10 @@ async def create_volume(
 ) -> None:
     """Create the volume. The service is not affected yet. Raises :class:`Refused`."""
     # The copy of an interrupted attempt continues on its node, and keeps the volume mounted.
-    copies = (volume_steps.stage, volume_steps.stage_part, volume_steps.commit, volume_steps.fill)
-    await wait_for_abandoned_steps(cluster, [shlex.join(step.prefix) for step in copies], volume_steps.stage.timeout)
+    copies = (volume_steps.stage_part, volume_steps.commit)
+    await wait_for_abandoned_steps(
+        cluster, [shlex.join(step.prefix) for step in copies], volume_steps.stage_part.timeout
+    )
     await create.provision_replicas(
         cluster, volume.plan, volume.nodes, volume.nodes[0], volume.description, on_progress
     )

@@ -1,24 +1,22 @@
-"""Machines with hasys installed as it was before packages existed: a clone, ``make setup``, ``hasys install``."""
+"""Machines with hasys installed from the source of 0.6.0: a clone, its setup script, and ``hasys install``."""
 
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 from tests import ROOT
 from tests.e2e.install import root_filesystems
 from tests.e2e.install.bare_machine import BareMachine
 from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.old_version import install_old_version, python
 
-COMMIT = "9096a1b"
+COMMIT = "194744553"
 SUITE = "bookworm"
-"""That commit requires Python 3.11."""
 _SETUP_COMMANDS = (
-    "apt install git make python3.11-venv",
+    "apt install git python3.11-venv",
     "git clone -q -b old /srv/hasys.git hasys",
     "printf '[global]\\nno-index = true\\nfind-links = /srv/wheels\\n' >/etc/pip.conf",
-    # The requirements of that commit need a newer pip than this Debian release has.
-    "cd hasys && python3 -m venv .venv && .venv/bin/pip install -q --upgrade pip && make setup",
+    "cd hasys && VENV=.venv PYTHON=python3 sh tools/setup.sh",
     "rm -rf /etc/pip.conf /srv/wheels /var/log/journal; : >/etc/machine-id",  # Each machine gets its own ID.
 )
 
@@ -58,7 +56,7 @@ def _create_repository(directory: Path) -> None:
 def _download_wheels() -> Path:
     """Return a cached directory with the wheels that the lock file of :data:`COMMIT` lists.
 
-    They are downloaded for the Python that runs the tests, which is the same version as on the machines.
+    They are downloaded for this machine's Debian Python, which is the same version as on the machines.
     """
     directory = root_filesystems.CACHE_DIR / f"wheels-{COMMIT}"
     if not directory.is_dir():
@@ -68,8 +66,7 @@ def _download_wheels() -> Path:
             ["git", "-C", str(ROOT), "show", f"{COMMIT}:requirements.lock"], check=True, capture_output=True
         )
         (partial / "lock").write_bytes(lock.stdout)
-        pip = [sys.executable, "-m", "pip", "download", "-q", "--no-deps", "-d", str(partial)]
+        pip = [python(install_old_version(COMMIT)), "-m", "pip", "download", "-q", "--no-deps", "-d", str(partial)]
         subprocess.run([*pip, "--require-hashes", "-r", str(partial / "lock")], check=True)
-        subprocess.run([*pip, "pip"], check=True)
         partial.rename(directory)
     return directory

@@ -108,6 +108,7 @@ def test_d1_files_on_volume_are_never_replaced_by_older_ones(env: DrbdEnv) -> No
     env.run_driver("n2", "stop")
     env.sh("n2", f"mkdir -p {DATA_DIR}; echo older >{DATA_DIR}/rows")
     plan = env.sh("n2", "sed -n 's/^# plan: //p' /etc/drbd.d/r0.res")
-    assert asyncio.run(call_step(cluster_connection.connect(), "n2", volume_steps.fill(plan, DATA_DIR))) is False
+    progress = asyncio.run(call_step(cluster_connection.connect(), "n2", volume_steps.stage_part(plan, DATA_DIR)))
+    assert not progress["is_unused"]
     assert env.run_driver("n2", "start")["state"] == "Running"
     assert env.sh("n2", f"cat {DATA_DIR}/db/rows").split() == ["old", "new"]

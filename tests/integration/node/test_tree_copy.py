@@ -1,5 +1,6 @@
 """Test that the copy onto a volume resumes, and equals its source whatever happened between its parts."""
 
+import math
 import os
 import shutil
 import stat
@@ -59,7 +60,7 @@ def copy_parts(source: Path, count: int) -> list[tuple[int, int]]:
 
 
 def assert_copy_completes(source: Path) -> None:
-    assert data_import.stage_copy(source.with_name("volume"), str(source))
+    assert data_import.stage_part(source.with_name("volume"), str(source), math.inf)["is_unused"]
     copied = describe(source.with_name("volume") / data_import.STAGING_DIRECTORY)
     del copied[Path(tree_copy.JOURNAL_NAME)]
     assert copied == describe(source)

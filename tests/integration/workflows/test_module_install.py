@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from hasys.api.client import Client
-from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
 from hasys.api.schema.node_steps.base import StepCall
 from hasys.features.protect.workflow.group_change.editor import GroupEditor
@@ -186,16 +186,6 @@ def test_service_on_loopback_is_refused_with_the_setting_to_change(servers: Serv
     assert all(servers.units.values())
     install(servers, {"config": config, "check-address": "no"})
     assert not servers.objects[Ref("Monitor", "db", "db-answers")].monitor.spec.at_virtual_ip
-
-
-def test_module_installs_without_new_features_while_a_member_is_old(servers: Servers) -> None:
-    servers.simulation.set_level(19)
-    servers.bind_address["n2"] = "0.0.0.0"
-    planned = plan(servers)
-    assert has_message(planned.warnings[0], "module_install.level_too_low")
-    objects = load([("plan", planned.manifest)]).objects
-    assert CONFIG not in map(ref_of, objects)
-    assert not any(obj.monitor.spec.at_virtual_ip for obj in objects)
 
 
 def test_configuration_stays_local_on_a_file_system_that_cannot_be_replicated(servers: Servers) -> None:

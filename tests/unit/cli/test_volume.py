@@ -1,6 +1,7 @@
 """Tests for ``hasys data volume``: the plan for two nodes, the DRBD and systemd files, and the preflight checks."""
 
 import json
+import math
 import re
 from collections.abc import Callable
 from dataclasses import replace
@@ -261,6 +262,10 @@ def test_shell_completes_volume_names(simulated: SimulatedCluster) -> None:
     assert [item.value for item in commands.VOLUME.shell_complete(context, commands.grow.params[0], "d")] == ["data"]
 
 
+def stage_copy(volume: Path, source: str) -> bool:
+    return data_import.stage_part(volume, source, math.inf)["is_unused"]
+
+
 def test_interrupted_copy_restarts_but_volume_in_use_is_not_overwritten(tmp_path: Path) -> None:
     volume, source = tmp_path / "volume", tmp_path / "folder"
     (volume / "lost+found").mkdir(parents=True)
@@ -268,10 +273,11 @@ def test_interrupted_copy_restarts_but_volume_in_use_is_not_overwritten(tmp_path
     (volume / "half").mkdir()
     (source / "db").mkdir(parents=True)
     (source / "db" / "rows").write_text("old")
-    assert data_import.copy_if_volume_unused(volume, str(source))
+    assert stage_copy(volume, str(source))
+    data_import.commit_copy(volume)
     assert sorted(path.name for path in volume.iterdir()) == ["db"]
     (source / "db" / "rows").write_text("newer")
-    assert not data_import.copy_if_volume_unused(volume, str(source))
+    assert not stage_copy(volume, str(source))
     assert (volume / "db" / "rows").read_text() == "old"
 
 
@@ -280,12 +286,12 @@ def test_staged_copy_is_replaced_after_the_service_has_changed_its_files(tmp_pat
     volume.mkdir()
     source.mkdir(mode=0o710)
     (source / "log.1").touch()
-    assert data_import.stage_copy(volume, str(source))
+    assert stage_copy(volume, str(source))
     (source / "log.1").rename(source / "log.2")
-    assert data_import.stage_copy(volume, str(source))
+    assert stage_copy(volume, str(source))
     data_import.commit_copy(volume)
     assert ([path.name for path in volume.iterdir()], volume.stat().st_mode) == (["log.2"], source.stat().st_mode)
-    assert not data_import.stage_copy(volume, str(source))
+    assert not stage_copy(volume, str(source))
 
 
 def test_directory_that_is_a_mount_point_is_refused() -> None:
@@ -298,7 +304,7 @@ def test_interrupted_copy_is_not_cleared_when_files_exist_only_on_volume(tmp_pat
     (tmp_path / data_import.COPY_MARKER).touch()
     (tmp_path / "rows").write_text("the only copy")
     with pytest.raises(Refused, match=pattern("volume_step.unexpected_file", name="rows")):
-        data_import.copy_if_volume_unused(tmp_path, str(tmp_path / "emptied"))
+        stage_copy(tmp_path, str(tmp_path / "emptied"))
     assert (tmp_path / "rows").exists()
 
 

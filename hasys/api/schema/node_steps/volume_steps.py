@@ -95,19 +95,9 @@ def used(folder: str) -> int:
     """Return the disk usage of a directory."""
 
 
-@step("node volume fill", reply=json_member("filled"), timeout=LONGEST_TIMEOUT_SECONDS)
-def fill(text: str, folder: str) -> bool:
-    """Copy a directory onto the new volume. Return False if the volume already has files."""
-
-
-@step("node volume stage", timeout=LONGEST_TIMEOUT_SECONDS)
-def stage(text: str, folder: str) -> bool:
-    """Like :func:`fill`, but the next call replaces the copy unless :func:`commit` has run."""
-
-
 @step("node volume stage_part", timeout=LONGEST_TIMEOUT_SECONDS)
 def stage_part(text: str, folder: str) -> CopyProgress:
-    """Do the next part of the work of :func:`stage`."""
+    """Continue the copy of a directory onto the new volume. It stays provisional until :func:`commit`."""
 
 
 @step("node volume commit", timeout=LONGEST_TIMEOUT_SECONDS)
