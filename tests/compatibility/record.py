@@ -34,7 +34,12 @@ def record(surface: Surface, path: Path = RECORDED) -> list[str]:
 def main() -> int:
     """Return 1 if the surface was not recorded."""
     if broken := record(current_surface()):
-        print("Nothing was recorded. Restore the following first:", *broken, sep="\n  ", file=sys.stderr)
+        print(
+            "Nothing was recorded. Restore these, or remove them from the record by hand:",
+            *broken,
+            sep="\n  ",
+            file=sys.stderr,
+        )
     return 1 if broken else 0
 
 

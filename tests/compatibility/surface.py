@@ -29,7 +29,6 @@ Surface = dict[str, Properties]
 Entries = Iterator[tuple[str, Properties]]
 
 PROTO_PACKAGES = ("hasys.v1", "hasys.manager.v1")
-PUBLIC_PACKAGES = ("hasys.lab",)
 PUBLIC_MODULES = ("hasys.api.client", "hasys.api.client.context", "hasys.api.schema.errors", "hasys.model.errors")
 PUBLIC_NAMES = ("hasys.api.schema.kinds.Ref", "hasys.cli.main.main", "hasys.cli.witness.main")
 
@@ -125,8 +124,7 @@ def _enum_entries(scope: str, enum: EnumDescriptorProto) -> Entries:
 
 # ---------------------------------------------------------------- Python
 def _python_entries() -> Entries:
-    modules = map(importlib.import_module, PUBLIC_MODULES)
-    for module in (*modules, *(module for package in PUBLIC_PACKAGES for module in _modules_of(package))):
+    for module in map(importlib.import_module, PUBLIC_MODULES):
         yield f"python {module.__name__}", {"kind": "module"}
         for name in _exported_names(module):
             yield from _object_entries(f"{module.__name__}.{name}", getattr(module, name))

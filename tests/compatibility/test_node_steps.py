@@ -33,6 +33,7 @@ from hasys.model.manager_protection import ManagerCheck, ManagerProtection
 from hasys.model.node_jobs import JobReport
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.model.postgresql_settings import PendingRestart, Setting, SettingSource, SettingsPage
+from hasys.model.previous_release import respell_started_command
 from hasys.model.replica_rebuild import RebuildRequest
 from hasys.model.service_protection import Findings, Handback, Prerequisites, Takeover
 from hasys.v1 import objects_pb2 as pb
@@ -209,6 +210,7 @@ def test_every_step_is_compared() -> None:
 def test_both_versions_send_the_same_commands_and_read_each_others_replies(old: dict[str, Any]) -> None:
     for expression, (call, reply) in CALLS.items():
         command, output = old[expression]
+        command[1:] = respell_started_command(command[1:])
         assert call.command == command
         assert parse_command(command) == call
         assert read_reply(call.step, pb.RunResult(output=output)) == reply, expression

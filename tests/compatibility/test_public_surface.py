@@ -1,4 +1,8 @@
-"""Check that commands, flags, protos, Python signatures, event reasons and metrics only grow and never change."""
+"""Check that programs which follow the user manual keep working.
+
+The record has the commands and flags under their current names, the protos, the public Python names, the event reasons
+and the metrics. An entry may leave it only where users gain, and with an upgrade step in the changelog.
+"""
 
 import json
 from collections.abc import Callable

@@ -80,7 +80,7 @@ def test_advised_hasys_commands_parse() -> None:
 
 
 @pytest.mark.parametrize(
-    "command", ["hasys dril {group}", "hasys doctor drill {group} --to {node}", "hasys drill --on {node}"]
+    "command", ["hasys dril {group}", "hasys doctor drill {group} --to {node}", "hasys doctor drill --node {node}"]
 )
 def test_wrong_command_is_noticed(command: str) -> None:
     assert find_usage_errors("example", command)

@@ -126,14 +126,14 @@ def test_command_lines_of_page_are_valid() -> None:
 @pytest.mark.parametrize(
     "source",
     [
-        "arguments: ['invte', name]",
-        "command={['site', 'mve', site]}",
-        "command={['site', 'move']}",
-        "command={['site', 'move', site, other]}",
-        "arguments: ['site', 'move', site, '--accept-loss']",
-        "arguments: ['quarantine', 'list', '-o', 'xml']",
-        "arguments: [...['site', 'move', site], ...(sure ? ['--sure'] : [])]",
-        "const command = ['site', 'recover']; command.push(`--sure=${sure}`)",
+        "arguments: ['node', 'invte', name]",
+        "command={['cluster', 'site', 'mve', site]}",
+        "command={['cluster', 'site', 'move']}",
+        "command={['cluster', 'site', 'move', site, other]}",
+        "arguments: ['cluster', 'site', 'move', site, '--accept-loss']",
+        "arguments: ['data', 'quarantine', 'list', '-o', 'xml']",
+        "arguments: [...['cluster', 'site', 'move', site], ...(sure ? ['--sure'] : [])]",
+        "const command = ['cluster', 'site', 'recover']; command.push(`--sure=${sure}`)",
     ],
 )
 def test_wrong_command_line_is_detected(source: str) -> None:

@@ -16,6 +16,7 @@ import click
 import pytest
 
 from hasys.cli import feature_table
+from hasys.cli.command_table import CONFIG_COMMANDS
 from hasys.cli.lazy_group import CommandWithForms, PartlyLazyGroup, TableGroup
 from hasys.cli.main import COMMANDS
 from hasys.cli.platform_support import LINUX_COMMANDS, POSIX_MODULES, WINDOWS_MODULES
@@ -30,7 +31,8 @@ PROGRAMS = (
     "hasys.node.process_entry",
     "hasys.manager.server",
     "hasys.cli.main",
-    *(COMMANDS[name].module for name in ("status", "apply", "switchover", "edit", "get")),
+    *(COMMANDS[name].module for name in ("status", "apply", "switchover")),
+    *(CONFIG_COMMANDS[name].module for name in ("edit", "get")),
     *(hook.module for hook in (*feature_table.GROUP_NOTES, *feature_table.GROUP_PROBLEMS)),
 )
 """The modules that must work completely on Windows, with everything that they import."""

@@ -43,8 +43,7 @@ def copy_modules(directory: Path) -> None:
     """Copy exactly the hasys modules that the client and the workflows import into ``directory``."""
     module_files = subprocess.check_output([sys.executable, "-c", _LIST_MODULES_SCRIPT], cwd=ROOT, text=True)
     portable = (ROOT / "hasys/portable").rglob("*.py")  # Windows imports other modules than this machine does.
-    workflows = (ROOT / "hasys/workflows").rglob("*.py")  # The import of a former name can yield another module.
-    for path in [*map(Path, module_files.splitlines()), *portable, *workflows, ROOT / "hasys/py.typed"]:
+    for path in [*map(Path, module_files.splitlines()), *portable, ROOT / "hasys/py.typed"]:
         target = directory / path.relative_to(ROOT)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(path, target)

@@ -80,7 +80,7 @@ def health() -> None:
     """Run the health endpoint for external load balancers.
 
     It reports whether a group is serving on this node, and must be enabled in node.yaml. See 'hasys help --manual
-    external-load-balancers'.
+    load-balancing'.
     """
 
 

@@ -97,7 +97,7 @@ def owner_mark(group: str) -> str:
 
 
 def header(group: str) -> str:
-    return f"{owner_mark(group)}See 'hasys help scheduled-jobs'.\n"
+    return f"{owner_mark(group)}See 'hasys help own-program'.\n"
 
 
 def gate_program(group: str, python: str) -> str:

@@ -301,7 +301,7 @@ async def _remove_from_fencing(client: Client, name: str, successor: str, on_pro
             on_progress(
                 msg(
                     "member_workflow.fencing_deleted",
-                    "deleted Fencing/{node}; a new server needs a Fencing object of its own ('hasys help fencing')",
+                    "deleted Fencing/{node}; a new server needs a Fencing object of its own ('hasys help platforms')",
                     node=name,
                 )
             )

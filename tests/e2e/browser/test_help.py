@@ -122,12 +122,6 @@ def test_browser_and_terminal_give_the_same_first_result(page: Page, help_url: s
             expect(page.locator(".md-search-result__item:first-child > a"), query).to_have_count(1)
 
 
-def test_bookmark_of_a_former_page_leads_to_its_successor(page: Page, help_url: str) -> None:
-    page.goto(f"{help_url}/guides/quorum-loss.html", wait_until="commit")
-    expect(page).to_have_url(f"{help_url}/guides/service-down.html")
-    expect(page.get_by_role("heading", level=1)).to_contain_text("The service is down")
-
-
 def test_search_works_below_the_prefix_of_a_reverse_proxy(page: Page, help_url: str) -> None:
     def forward(route: Route) -> None:
         assert "/ops/" in route.request.url

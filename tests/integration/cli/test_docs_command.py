@@ -8,9 +8,11 @@ import pytest
 import yaml
 
 from hasys.cli.commands.docs import resolve_page
+from hasys.cli.help_format import paragraphs_of
 from tests import ROOT
 from tests.support.cli.fixtures import Run
 from tests.support.messages import english
+from tools.command_reference import walk_commands
 
 PAGE_REFERENCE = re.compile(r"'hasys help (?:--manual )?([a-z][\w/.-]*)")
 
@@ -59,7 +61,8 @@ def test_unknown_page_is_refused_with_hint_to_list_pages(hasys: Run) -> None:
 
 def test_every_page_referenced_by_a_message_exists() -> None:
     named = {name for text in source_strings() for name in PAGE_REFERENCE.findall(text)}
-    assert named >= {"two-servers", "maintenance"}
+    named |= {name for ctx in walk_commands() for name in PAGE_REFERENCE.findall(" ".join(paragraphs_of(ctx.command)))}
+    assert named >= {"two-servers", "maintenance", "load-balancing"}
     assert {name for name in named if resolve_page(name) is None} == set()
 
 
