@@ -2,6 +2,7 @@
 
 import platform
 import re
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -14,12 +15,10 @@ import pytest
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.cli.main import COMMANDS
 from hasys.model.compose import unit_of
-from tools.packages import PACKAGING_DIR, Release, client, elf, manpages, shrink, tree
-from tools.packages.wheels import ANY_PYTHON
+from tools.packages import PACKAGING_DIR, Release, client, elf, manpages, tree
 
 RELEASE = Release("1.2.3", "x86_64", 0)
-SCRIPTS = ["debian/preinst", "debian/postinst", "debian/prerm", "debian/postrm", "home/package", "home/choose-python"]
-SCRIPTS += ["python/debian/postinst", "python/debian/prerm", "python/debian/postrm"]
+SCRIPTS = ["debian/preinst", "debian/postinst", "debian/prerm", "debian/postrm", "home/package"]
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
@@ -49,55 +48,15 @@ def test_installed_package_is_queried_with_new_cluster_level() -> None:
     assert f"renew --for-level {LEVEL}\n" in RELEASE.render_template("rpm/hasys.spec", {"TREE": "/tree"})
 
 
-@pytest.mark.parametrize("name", ["hasys-manager", "hasys-notifier"])
-@pytest.mark.parametrize("from_package", [True, False])
-@pytest.mark.parametrize("restart_status", [0, 1])
-def test_upgrade_restarts_manager_and_notifier_that_run_from_the_package(
-    tmp_path: Path, name: str, from_package: bool, restart_status: int
-) -> None:
-    """An old process loads modules and translations on first use, and the upgrade may have moved those files."""
-    home, units, calls = tmp_path / "home", tmp_path / "units", tmp_path / "calls"
-    (home / "bin").mkdir(parents=True)
-    units.mkdir()
-    script = RELEASE.render_template("home/package")
-    programs = {
-        "package": script.replace("/usr/lib/hasys", str(home)).replace("/etc/systemd/system", str(units)),
-        "choose-python": "#!/bin/sh\n",
-        "bin/python": f'#!/bin/sh\necho "python $*" >> {calls}\n',
-        "bin/systemctl": f'#!/bin/sh\necho "systemctl $*" >> {calls}\nexit {restart_status}\n',
-    }
-    for path, text in programs.items():
-        (home / path).write_text(text)
-        (home / path).chmod(0o755)
-    python = home / "bin/python" if from_package else "/opt/venv/bin/python"
-    (units / f"{name}.service").write_text(f"[Service]\nExecStart={python} -P -m hasys manager run\n")
-
-    subprocess.run([home / "package", "installed"], env={"PATH": f"{home}/bin:/usr/bin:/bin"}, check=True)
-
-    restart = [f"systemctl try-restart {name}.service"] if from_package else []
-    assert calls.read_text().splitlines()[1:] == [*restart, "python -I -m hasys renew"]
-
-
 def test_libraries_install_nothing_outside_the_directory_of_hasys(tmp_path: Path) -> None:
     """rpmbuild fails on a file that the spec file does not list, and dpkg on a file of another package."""
     for name in ("hasys", "library"):
         with zipfile.ZipFile(tmp_path / f"{name}.whl", "w") as wheel:
             wheel.writestr(f"{name}/__init__.py", "")
             wheel.writestr(f"{name}-1.data/data/share/man/man1/{name}.1", "")
-    tree.build(tmp_path / "root", tmp_path / "hasys.whl", {ANY_PYTHON: [tmp_path / "library.whl"]}, 0)
+    tree.build(tmp_path / "root", tmp_path / "hasys.whl", [tmp_path / "library.whl"], RELEASE, lambda root: "")
     assert [page.name for page in (tmp_path / "root/usr/share/man/man1").iterdir()] == ["hasys.1.gz"]
-    assert (tmp_path / "root/usr/lib/hasys/lib/all/library/__init__.py").exists()
-
-
-def test_files_shared_between_python_versions_are_packaged_once(tmp_path: Path) -> None:
-    texts = {"python3.11/a.py": "x" * 3000, "python3.12/a.py": "x" * 3000, "python3.12/b.py": "y" * 3000}
-    for name, text in texts.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text)
-    assert tree.size_kib(tmp_path) == 9
-    shrink.link_duplicates(tmp_path)
-    assert tree.size_kib(tmp_path) == 6
-    assert {name: (tmp_path / name).read_text() for name in texts} == texts
+    assert (tmp_path / "root" / tree.SITE_DIR / "library/__init__.py").exists()
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,74 +81,71 @@ class FakeRoot:
 
 @pytest.fixture
 def fake_root(tmp_path: Path) -> FakeRoot:
-    """Return a root directory in which the package is unpacked for Python 3.11 and 3.13."""
-    for version in ("3.11", "3.13"):
-        (tmp_path / "usr/lib/hasys/lib" / f"python{version}").mkdir(parents=True)
     return FakeRoot(tmp_path)
 
 
-@pytest.mark.parametrize(
-    ("default", "installed", "expected"),
-    [
-        ("3.11", ("3.11",), "3.11"),
-        ("3.11", ("3.11", "3.13"), "3.11"),
-        ("3.13", ("3.11", "3.13"), "3.13"),  # After a distribution upgrade.
-        ("3.9", ("3.9", "3.11"), "3.11"),  # python3 is too old, or a user has repointed it.
-        ("3.13", ("3.11",), "3.11"),  # python3 was not installed by a package.
-    ],
-)
-def test_python_is_linked_by_version_so_that_repointing_python3_has_no_effect(
-    fake_root: FakeRoot, default: str, installed: tuple[str, ...], expected: str
+def unpack_package(fake_root: FakeRoot, build: str) -> None:
+    """Replace the package's files as dpkg does. Their Python only logs its arguments."""
+    shutil.rmtree(fake_root.root / "usr/lib/hasys/runtime", ignore_errors=True)
+    fake_root.add_file("usr/lib/hasys/runtime/version", "1.2.3\n")
+    fake_root.add_file("usr/lib/hasys/runtime/lib/module.py", build)
+    python = '#!/bin/sh\necho "python $*"\n[ "$4" != activate ] || touch "${0%/bin/python}/activated"\n'
+    for file in ("runtime/bin/python", "bin/python"):
+        fake_root.add_file(f"usr/lib/hasys/{file}", python)
+
+
+@pytest.mark.parametrize("name", ["hasys-manager", "hasys-notifier"])
+@pytest.mark.parametrize("from_package", [True, False])
+@pytest.mark.parametrize("restart_status", [0, 1])
+def test_upgrade_restarts_manager_and_notifier_that_run_from_the_package(
+    fake_root: FakeRoot, monkeypatch: pytest.MonkeyPatch, name: str, from_package: bool, restart_status: int
 ) -> None:
-    fake_root.add_file("usr/bin/python3", f"#!/bin/sh\necho {default}\n")
-    for version in installed:
-        fake_root.add_file(f"usr/bin/python{version}")
-    assert fake_root.run("home/choose-python").returncode == 0
-    assert (fake_root.root / "usr/lib/hasys/bin/python").readlink() == fake_root.root / f"usr/bin/python{expected}"
+    unpack_package(fake_root, "")
+    fake_root.add_file("programs/systemctl", f'#!/bin/sh\necho "systemctl $*"\nexit {restart_status}\n')
+    monkeypatch.setenv("PATH", str(fake_root.root / "programs"), prepend=":")
+    python = fake_root.root / "usr/lib/hasys/bin/python" if from_package else "/opt/venv/bin/python"
+    fake_root.add_file(f"etc/systemd/system/{name}.service", f"[Service]\nExecStart={python} -P -m hasys manager run\n")
+
+    result = fake_root.run("home/package", "installed")
+
+    restart = [f"systemctl try-restart {name}.service"] if from_package else []
+    assert (result.returncode, result.stdout.splitlines()[2:-1]) == (0, [*restart, "python -I -m hasys renew"])
 
 
-PRIVATE_PYTHON = "usr/lib/hasys-python/bin/python3.11"
-RELEASE_CANDIDATE = (
-    f'#!/bin/sh\nexec {sys.executable} -S -c "import sys, types;'
-    " sys.version_info = types.SimpleNamespace(releaselevel='candidate'); $3\"\n"
-)
+def test_each_installation_gets_a_directory_that_the_next_one_does_not_change(fake_root: FakeRoot) -> None:
+    fake_root.add_file("usr/lib/hasys/versions/1.2.3-1/left-by-a-power-loss")
+    for build in ("first", "second"):
+        unpack_package(fake_root, build)
+        assert fake_root.run("home/package", "activate").returncode == 0
+    versions = fake_root.root / "usr/lib/hasys/versions"
+    found = {path.name: (path / "lib/module.py").read_text() for path in versions.iterdir()}
+    assert found == {"1.2.3-1": "first", "1.2.3-2": "second"}
 
 
-@pytest.mark.parametrize(
-    ("system_python", "expected"),
-    [(None, PRIVATE_PYTHON), (RELEASE_CANDIDATE, PRIVATE_PYTHON), ("#!/bin/sh\n", "usr/bin/python3.11")],
-    ids=["none", "release candidate", "final release"],
-)
-def test_private_python_is_used_only_without_a_final_release_from_the_distribution(
-    fake_root: FakeRoot, system_python: str | None, expected: str
+@pytest.mark.parametrize(("floor_status", "is_refused"), [(0, False), (1, False), (3, True)])
+def test_files_of_the_previous_release_outlast_their_package(
+    fake_root: FakeRoot, floor_status: int, is_refused: bool
 ) -> None:
-    fake_root.add_file(PRIVATE_PYTHON)
-    if system_python:
-        fake_root.add_file("usr/bin/python3.11", system_python)
-    assert fake_root.run("home/choose-python").returncode == 0
-    assert (fake_root.root / "usr/lib/hasys/bin/python").readlink() == fake_root.root / expected
-    assert fake_root.run("home/choose-python", "--system").returncode == (expected == PRIVATE_PYTHON)
-    assert (fake_root.root / "usr/lib/hasys/bin/python").readlink() == fake_root.root / expected
+    home = fake_root.root / "usr/lib/hasys"
+    for file in ("lib/all/module.py", "lib/python3.11/site-packages/hasys.pth", "pyvenv.cfg"):
+        fake_root.add_file(f"usr/lib/hasys/{file}", "old")
+    fake_root.add_file("usr/bin/python3.11", f'#!/bin/sh\n[ "$2" != - ] || exit {floor_status}\necho "$0"\n')
+    (home / "bin").mkdir()
+    (home / "bin/python").symlink_to(fake_root.root / "usr/bin/python3.11")
+
+    assert fake_root.run("debian/preinst", "upgrade").returncode == is_refused
+    assert (home / "bin/python").is_symlink() == is_refused != (home / "versions").exists()
+    if not is_refused:
+        shutil.rmtree(home / "lib")
+        assert subprocess.check_output([home / "bin/python"], text=True) == f"{home}/versions/legacy/bin/python\n"
+        unpack_package(fake_root, "new")
+        for _ in range(2):
+            assert fake_root.run("home/package", "activate").returncode == 0
+            assert (home / "lib/all/module.py").read_text() == "old"
 
 
-def test_processes_restart_once_for_each_change_of_the_private_python(fake_root: FakeRoot) -> None:
-    def count_restarts(action: str) -> int:
-        result = fake_root.run("home/package", action)
-        assert (result.returncode, result.stderr) == (0, "")
-        return result.stdout.count("-m hasys renew")
-
-    python, build_id = '#!/bin/sh\necho "$*"\n', "usr/lib/hasys-python/build-id"
-    fake_root.add_file("usr/lib/hasys/choose-python", fake_root.render("home/choose-python"))
-    fake_root.add_file("etc/hasys/shop/n1/node.yaml")
-    fake_root.add_file(PRIVATE_PYTHON, python)
-    fake_root.add_file(build_id, "first")
-    assert (count_restarts("installed"), count_restarts("python")) == (1, 0)
-    fake_root.add_file(build_id, "second")
-    assert (count_restarts("python"), count_restarts("python")) == (1, 0)
-    fake_root.add_file("usr/bin/python3.11", python)
-    assert (count_restarts("python"), count_restarts("python")) == (1, 0)
-    fake_root.add_file(build_id, "unused")
-    assert count_restarts("python") == 0
+def test_rpm_expands_nothing_in_the_scripts() -> None:
+    assert "%" not in RELEASE.render_template("may-install") + RELEASE.render_template("may-remove")
 
 
 @pytest.mark.parametrize(
@@ -214,12 +170,6 @@ def test_build_fails_for_a_binary_of_this_machine(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("not a binary")
     with pytest.raises(SystemExit, match=r"program: needs GLIBC_2\.34"):
         elf.check(tmp_path, platform.machine())
-
-
-def test_missing_python_error_lists_supported_versions(fake_root: FakeRoot) -> None:
-    result = fake_root.run("home/choose-python")
-    assert result.returncode == 1
-    assert "no Python of python3.11 python3.13 in" in result.stderr
 
 
 def test_damaged_installation_can_be_removed_unless_node_uses_it(fake_root: FakeRoot) -> None:

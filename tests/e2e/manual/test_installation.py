@@ -1,6 +1,7 @@
 """Follow the guides that install, upgrade and uninstall hasys, with the package and with pip."""
 
 import shutil
+import sys
 import time
 from pathlib import Path
 
@@ -82,9 +83,13 @@ def test_mistyped_address_is_reported_and_undone(servers: Servers, page: Reader)
 @pytest.mark.page("reference/packages.md", "Install with pip", "Distribute the keys without tokens")
 def test_pip_installation_upgrade_and_removal(servers: Servers, page: Reader, tmp_path: Path) -> None:
     wheel = max(servers.images.package.parent.glob("hasys-*.whl"), key=lambda path: path.stat().st_mtime)
-    servers.boot("n1", software=["python3-venv"], installed=False)
+    servers.boot("n1", installed=False)
     servers.boot("n2", "w")
     root = servers["n1"].machine.root
+    servers["n1"].run("apt-get -y -qq install libnftables1")
+    shutil.copytree(sys.base_prefix, root / "opt/python", symlinks=True)  # Debian 12 has no Python 3.15.
+    servers["n1"].run("ln -s /opt/python/bin/python3.15 /usr/local/bin")
+    page.values["VERSION"] = wheel.name.split("-")[1]
     shutil.copy(wheel, root / "root")
     shutil.copytree(wheel_libraries(wheel), root / "srv/wheels")
     servers.write("n1", "/etc/pip.conf", "[global]\nno-index = true\nfind-links = /srv/wheels\ncompile = false\n")
@@ -97,8 +102,10 @@ def test_pip_installation_upgrade_and_removal(servers: Servers, page: Reader, tm
     (root / "root" / wheel.name).unlink()
     shutil.copy(later_wheel(wheel, tmp_path), root / "root")
     upgrade = Reader(servers, "advanced/upgrade-and-rollback.md", ["Upgrade a pip installation"])
+    upgrade.values["VERSION"] = LATER_VERSION
     upgrade.run_through("pip install")
-    assert run(servers, "n1", "hasys node upgrade --dry-run").count("would be restarted") == 3
+    dry_run = f"/opt/hasys/versions/{LATER_VERSION}/bin/hasys node upgrade --dry-run"
+    assert run(servers, "n1", dry_run).count("would be restarted") == 3
     assert versions(servers)["n1"] != LATER_VERSION
     assert has_message(upgrade.run_rest(), "renew.restarted", node="n1", role="agent")
     upgrade.assert_finished()
