@@ -9,7 +9,6 @@ validation:
   absolute_links: warn
   unrecognized_links: warn
   anchors: warn
-not_in_nav: development/decisions/0*.md   # Their own table of contents lists them.
 hooks: [tools/manual/hooks.py]
 
 theme:
@@ -180,14 +179,31 @@ nav:
           - development/architecture/README.md
           - development/architecture/holding.md
           - development/architecture/writes.md
+          - development/architecture/leases.md
+          - development/architecture/fencing.md
+          - development/architecture/pairs.md
+          - development/architecture/recovery.md
+          - development/architecture/consensus.md
+          - development/architecture/placement.md
+          - development/architecture/addresses.md
+          - development/architecture/farms.md
+          - development/architecture/replicas.md
+          - development/architecture/directories.md
+          - development/architecture/directory-mechanisms.md
+          - development/architecture/backups.md
+          - development/architecture/protect.md
+          - development/architecture/comparison.md
+          - development/architecture/adoption.md
+          - development/architecture/access.md
+          - development/architecture/processes.md
+          - development/architecture/upgrades.md
+          - development/architecture/platforms.md
+          - development/architecture/interfaces.md
           - development/architecture/apply.md
           - development/architecture/power-loss.md
           - development/architecture/replicated-write.md
           - development/architecture/postgresql-rewind.md
           - development/architecture/postgresql-slots.md
-          - development/architecture/directories.md
-          - development/architecture/farms.md
-          - development/architecture/comparison.md
       - development/testing.md
       - development/lab.md
       - development/features.md
@@ -195,7 +211,6 @@ nav:
       - development/threats.md
       - development/releasing.md
       - development/benchmarks.md
-      - development/decisions/README.md
   - 한국어:
       - ko/README.md
       - 시작하기:

@@ -1,4 +1,4 @@
-"""Read the events with or without a leader (decision 0108)."""
+"""Read the events with or without a leader (docs/development/architecture/recovery.md)."""
 
 import asyncio
 from collections.abc import Callable, Iterable

@@ -1,4 +1,4 @@
-"""Record the files that the processes of each group write. See docs/development/decisions/0082-unreplicated-data.md."""
+"""Record the files that the processes of each group write. See docs/development/architecture/protect.md."""
 
 import logging
 import math

@@ -1,7 +1,7 @@
 """The mode of a cluster or a node: a policy with its settings, or an intermediate stage between two policies.
 
 node.yaml holds the mode with which a cluster began. Once the policy has been changed, the file ``policy`` in the data
-directory holds the node's mode and takes precedence. See docs/development/decisions/0049.
+directory holds the node's mode and takes precedence. See docs/development/architecture/pairs.md.
 """
 
 from collections.abc import Mapping
@@ -37,7 +37,10 @@ class Mode:
     sealed_files: str = field(default="", repr=False)
     """The encrypted credentials of an arbiter (:mod:`hasys.store.sealed_arbiter_files`), or ""."""
     ttl: float = 0.0
-    """The TTL from which both nodes derive the time of a takeover, or 0 for that of node.yaml (decision 0100)."""
+    """The TTL from which both nodes derive the time of a takeover, or 0 for that of node.yaml.
+
+    See docs/development/architecture/pairs.md.
+    """
 
     @property
     def may_have_tokens(self) -> bool:

@@ -1,4 +1,4 @@
-"""Let a running process adopt a changed node.yaml (docs/development/decisions/0100).
+"""Let a running process adopt a changed node.yaml (docs/development/architecture/processes.md).
 
 The request is SIGUSR1, and the answer is a file in the run directory. The sender is
 :mod:`hasys.node.settings.activation`.

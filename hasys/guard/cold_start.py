@@ -2,7 +2,7 @@
 
 The leader takes such a server for dead. Standalone mode begins only while the other servers are off, so a guard that
 has heard every server's store since its own start has nothing to fear, and an ordinary failover is not delayed. Any
-other guard asks for the addresses of a granted group first. See docs/development/decisions/0106-serving-side.md.
+other guard asks for the addresses of a granted group first. See docs/development/architecture/recovery.md.
 
 The check only ever withholds a start. A group without an address in a local network cannot be checked.
 """

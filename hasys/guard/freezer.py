@@ -1,8 +1,8 @@
-"""Freeze and thaw the processes of groups whose lease has expired (docs/development/decisions/0075).
+"""Freeze and thaw the processes of groups whose lease has expired (docs/development/architecture/fencing.md).
 
 A freeze begins like a fence, by killing the agent. Nothing is then about to start, and no monitor or timeout takes the
 frozen programs for dead. The next agent leaves the group alone until it is thawed, and then adopts it.
-That agent may also have the group thawed without a network, only to stop it (docs/development/decisions/0107).
+That agent may also have the group thawed without a network, only to stop it.
 """
 
 import errno

@@ -1,6 +1,6 @@
 """Run the ``gateway`` policy in the guard: send heartbeats and echoes, and keep the sole-owner records on disk.
 
-The rules are in :mod:`hasys.lease.gateway_rights`, and the design is in docs/development/decisions/0046.
+The rules are in :mod:`hasys.lease.gateway_rights`, and the design is in docs/development/architecture/pairs.md.
 """
 
 import json

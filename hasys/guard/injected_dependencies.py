@@ -39,7 +39,7 @@ class CrashLogFile:
 
 
 class PolicySource(Protocol):
-    """The guard's access to the mode that the agent has saved (docs/development/decisions/0049)."""
+    """The guard's access to the mode that the agent has saved (docs/development/architecture/pairs.md)."""
 
     config: NodeConfig
     """The settings with the mode that the guard follows."""

@@ -1,7 +1,7 @@
 """Follow the key generation in this node's certificate, and stop everything on a machine that has been replaced.
 
 The survivor of a two-node cluster begins a new generation while its groups serve, so its guard must not restart. See
-docs/development/decisions/0050-replacing-a-lost-peer.md.
+docs/development/architecture/recovery.md.
 """
 
 from contextlib import suppress

@@ -2,7 +2,7 @@
 
 There is one UDP socket for each address of this node, so that a datagram travels on the intended network. While the
 granting store answers on one network, keep-alives use only that network. When an answer is missing, they use all
-networks (docs/development/decisions/0017). A store always sends on all networks.
+networks (docs/development/architecture/leases.md). A store always sends on all networks.
 """
 
 import socket

@@ -2,7 +2,7 @@
 
 Outgoing packets are then filtered in an *inet* table after source NAT, and outgoing ARP messages in an *arp* table. A
 set belongs to one table, so both tables have their own copies of the address sets. Every transaction changes all copies
-together. This module does no I/O. See docs/development/decisions/0063.
+together. This module does no I/O. See docs/development/architecture/fencing.md.
 
 Neither table sees the frames of packet sockets. The agent therefore writes its announcements to ``lo`` with a mark that
 names the interface. A chain on the ingress hook of ``lo`` checks the lease and forwards them to that interface.

@@ -5,7 +5,8 @@ disk may hang, so a separate thread writes the file while the guard continues. A
 before anything that it permits, and is removed from the disk before the guard reports it as gone. The file therefore
 never has a token that the persistent state lacks.
 
-The rules are in :mod:`hasys.lease.group_hold_rules`, and the safety argument is in docs/development/decisions/0007.
+The rules are in :mod:`hasys.lease.group_hold_rules`, and the safety argument is in
+docs/development/architecture/holding.md.
 """
 
 import json

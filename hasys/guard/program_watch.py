@@ -1,4 +1,4 @@
-"""Notice the programs that end while no agent can restart them (docs/development/decisions/0074)."""
+"""Notice the programs that end while no agent can restart them (docs/development/architecture/pairs.md)."""
 
 from collections.abc import Callable, Set
 from contextlib import suppress

@@ -154,7 +154,7 @@ class PingReply:
 
 @value_class
 class StartOverride:
-    """Start a quorum override, which holds the group without a majority (docs/development/decisions/0005).
+    """Start a quorum override, which holds the group without a majority (docs/development/architecture/leases.md).
 
     Only root may send it.
     """
@@ -231,9 +231,11 @@ class ReportServing:
 
 @value_class
 class ApplyPolicy:
-    """Follow the mode that the agent has saved for this step of a policy change (docs/development/decisions/0049).
+    """Follow the mode that the agent has saved for this step of a policy change.
 
     The request is refused, with the reason, until the guard has completed the step. The agent repeats it until then.
+
+    See docs/development/architecture/pairs.md.
     """
 
     generation: int

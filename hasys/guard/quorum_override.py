@@ -1,7 +1,7 @@
 """Manage quorum overrides, by which a group is held without a majority.
 
 This module persists each override, notifies the agent and creates the reports. The lease rules are in
-:mod:`hasys.lease.holder`, and the safety argument is in docs/development/decisions/0005.
+:mod:`hasys.lease.holder`, and the safety argument is in docs/development/architecture/holding.md.
 """
 
 import time

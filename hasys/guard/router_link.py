@@ -1,6 +1,6 @@
 """Send datagrams through the router, and receive the datagrams of the ``gateway`` policy from every network.
 
-The protocol is in docs/development/decisions/0046.
+The protocol is in docs/development/architecture/pairs.md.
 """
 
 import ipaddress

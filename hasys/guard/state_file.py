@@ -82,7 +82,7 @@ class AgentProcess:
 
 @value_class
 class StoredOverride(QuorumOverride):
-    """The persistent record of a quorum override (docs/development/decisions/0005)."""
+    """The persistent record of a quorum override (docs/development/architecture/leases.md)."""
 
     leaving: bool = False
     """Whether the operator has ended the override, so that the group is stopping gracefully."""

@@ -1,4 +1,4 @@
-"""Decide when a broken Active of a pair yields its groups without a leader (docs/development/decisions/0074)."""
+"""Decide when a broken Active of a pair yields its groups without a leader (docs/development/architecture/pairs.md)."""
 
 import errno
 import os

@@ -1,7 +1,7 @@
 """Make an interface use a virtual MAC address for the traffic of one virtual IP.
 
 The address filter rewrites frames after it has checked the lease, so only the holder of a group sends from the MAC
-address. No interface is created, and no kernel setting changes. See docs/development/decisions/0058.
+address. No interface is created, and no kernel setting changes. See docs/development/architecture/addresses.md.
 """
 
 import errno

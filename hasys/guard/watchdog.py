@@ -8,7 +8,7 @@ during an unfinished fence or after waking too late. The machine is then reset, 
 
 The kernel also pets the watchdog when its last descriptor is closed and when its timeout is set. The process that
 started the guard therefore keeps the descriptor open for the next guard (``hasys.linux.sd_notify``), which adopts it
-unchanged (docs/development/decisions/0021).
+unchanged (docs/development/architecture/fencing.md).
 
 The guard treats softdog (:mod:`hasys.guard.softdog`) in the same way, and arms it beside any other device.
 

@@ -4,8 +4,8 @@ The Active has a lock for each of its groups. It acquires the lock while a grant
 continue without grants. The peer takes a lock over when the Active's block stops changing.
 
 The disk protocol is in :mod:`hasys.lease.disk_lock`, the rights that a lock confers are in
-:mod:`hasys.lease.group_hold_rules`, and the design is in docs/development/decisions/0012. This module does no I/O: the
-caller passes the time, and reads and writes the disk.
+:mod:`hasys.lease.group_hold_rules`, and the design is in docs/development/architecture/pairs.md. This module does no
+I/O: the caller passes the time, and reads and writes the disk.
 """
 
 from collections.abc import Mapping, Set

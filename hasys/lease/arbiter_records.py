@@ -2,7 +2,7 @@
 
 Unlike a disk, such storage may execute a write long after the writer has given up on it, and a cache may lie between it
 and a node. Each node therefore wraps its block in a numbered *record* and follows these rules. The safety argument is
-in docs/development/decisions/0047.
+in docs/development/architecture/pairs.md.
 
 1.  A late write must not replace the newest record. On a share, each record is written to two areas in turn, and a
     reader takes the higher version. In a bucket, each write is conditional on the tag of the record that it replaces.

@@ -15,7 +15,7 @@ class GroupAssignment(Assignment):
 
     The previous holder may stop gracefully until it releases the group or ``revoked`` is committed. The expiry of its
     grant frees the group only after ``revoked`` is committed. Until then, only a release confirmed by its guard does
-    (docs/development/decisions/0002).
+    (docs/development/architecture/leases.md).
     """
 
     version: int = 0
@@ -33,7 +33,7 @@ class GroupAssignment(Assignment):
     unbounded: frozenset[str] = frozenset()
     """The nodes on which the group's resources may write until the node reports their end or is confirmed to be off."""
     candidates: frozenset[str] = frozenset()
-    """The nodes whose quorum override for this group the leader adopts (docs/development/decisions/0005)."""
+    """The nodes whose quorum override for this group the leader adopts (docs/development/architecture/leases.md)."""
 
     farm: str = ""
     """The farm that the group belongs to, if the group is a farm instance."""

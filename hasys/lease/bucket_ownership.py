@@ -12,9 +12,8 @@ A grant names the node's share minus every bucket that another node may have ope
 2.  Any bucket, if the node has not reported in this term and a grant of an earlier leader may still be valid. A grant
    then names only the buckets that the requesting node already has open, because no other node can have those.
 
-A keep-alive never outweighs a grant to another node, because the keep-alive may be old (docs/development/decisions/0002
-shows such histories for Mirrors). Where only a guard's report frees a group (two nodes, see
-:mod:`hasys.lease.group_hold_rules`), neither condition ends with time.
+A keep-alive never outweighs a grant to another node, because the keep-alive may be old. Where only a guard's report
+frees a group (two nodes, see :mod:`hasys.lease.group_hold_rules`), neither condition ends with time.
 
 This module does no I/O. The caller passes the time.
 """

@@ -3,7 +3,7 @@
 Each node writes its own block and reads the peer's block. The disk holds nothing else, and no block has two writers. A
 block lists the node's claims. Each claim has a ballot, which is a number above every ballot that the node had seen. Of
 two claims for a group, the higher ballot wins, and a tie goes to the node name that sorts last. The rules follow;
-docs/development/decisions/0012 has the safety argument. ``over(t)`` is the time ``t`` plus the allowance for
+docs/development/architecture/holding.md has the safety argument. ``over(t)`` is the time ``t`` plus the allowance for
 clock drift (:func:`hasys.model.timing.add_clock_drift_margin`).
 
 1.  A claim is owned once it has been on the disk for ``over(lifetime)`` of every node, and a read that began after that

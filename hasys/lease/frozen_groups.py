@@ -1,7 +1,8 @@
 """Groups that were frozen instead of fenced when their right expired, and the evidence on which they may continue.
 
 A frozen program still believes that it has the latest data. It may therefore continue only if no other node has run the
-group in the meantime, which is more than a new right proves (docs/development/decisions/0075). This module does no I/O.
+group in the meantime, which is more than a new right proves (docs/development/architecture/fencing.md). This module
+does no I/O.
 """
 
 import math

@@ -1,7 +1,7 @@
 """The lease that two guards give each other under the ``gateway`` policy, and the exclusion of a silent peer.
 
-This module implements rules 1 to 4 of docs/development/decisions/0046. It knows nothing about groups and does no I/O:
-the caller passes the time, and sends and receives the datagrams.
+This module implements the policy's rules 1 to 4 in docs/development/architecture/pairs.md. It knows nothing about
+groups and does no I/O: the caller passes the time, and sends and receives the datagrams.
 """
 
 from collections import OrderedDict, deque

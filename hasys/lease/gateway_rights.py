@@ -1,7 +1,7 @@
 """The ``gateway`` policy: which groups a node may run without a leader, and which it takes over.
 
-This module implements rules 5 to 10 of docs/development/decisions/0046. It does no I/O: the caller passes the time,
-sends the datagrams, writes the records and carries out the returned effects.
+This module implements the policy's rules 5 to 10 in docs/development/architecture/pairs.md. It does no I/O: the caller
+passes the time, sends the datagrams, writes the records and carries out the returned effects.
 """
 
 from collections.abc import Collection, Mapping, Set

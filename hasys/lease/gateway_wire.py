@@ -1,4 +1,4 @@
-"""The datagrams that the two guards send under the ``gateway`` policy (docs/development/decisions/0046).
+"""The datagrams that the two guards send under the ``gateway`` policy (docs/development/architecture/pairs.md).
 
 A datagram must fit into one packet, because a packet socket does not reassemble fragments. Groups are therefore
 identified by a hash of their name.

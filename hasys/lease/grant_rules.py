@@ -20,7 +20,7 @@ class GrantRules:
     third_members: frozenset[str]
     """The guards besides the two that may have tokens. They are joining, leaving or absent, and get no group."""
     is_last_node_mode: bool
-    """Whether the nodes may have tokens because a voter is absent (docs/development/decisions/0076)."""
+    """Whether the nodes may have tokens because a voter is absent (docs/development/architecture/pairs.md)."""
     accepted_modes: frozenset[tuple[bool, str]]
     """The modes that a guard may follow, as its keep-alives state them."""
     has_earlier_steps: bool

@@ -107,9 +107,11 @@ class Grantor(PossibleHolders):
         self.liveness_timing = timing.relaxed_for_max_ttl(self.ttl_max)
 
     def follow(self, record: PolicyRecord, pair: Collection[str]) -> None:
-        """Follow the record's mode from now on, and serve guards in any of its modes (docs/development/decisions/0049).
+        """Follow the record's mode from now on, and serve guards in any of its modes.
 
         ``pair`` names the two nodes. It matters only if the mode may have ownership tokens.
+
+        See docs/development/architecture/pairs.md.
         """
         self.report_lifetime = LOCK_LIFETIME_TTLS * (record.mode.ttl or self.seed_ttl) or self.report_lifetime
         if self.rules.frees_on_expiry and self._proof is not None:
@@ -175,9 +177,11 @@ class Grantor(PossibleHolders):
         return self._build_grant_or_probe(guard, keepalive, now)
 
     def _must_dismiss(self, keepalive: KeepAlive, proof: LeadershipProof) -> bool:
-        """Return whether a returning node stays confirmed to be off for now (docs/development/decisions/0077).
+        """Return whether a returning node stays confirmed to be off for now.
 
         If it failed again before its store could vote, the only voter would need another confirmation.
+
+        See docs/development/architecture/recovery.md.
         """
         if self.rules.is_outdated(keepalive):
             return keepalive.policy in TAKEOVER_POLICIES  # An empty grant would arm the policy that the cluster left.

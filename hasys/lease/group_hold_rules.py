@@ -2,8 +2,8 @@
 
 This table is the single source of these rules. :class:`hasys.lease.holder.LeaseHolder` (in the guard) and
 :class:`hasys.lease.grantor.Grantor` (in the leader) read it, docs/reference/rights.md is generated from it, and the
-simulations check that nothing outside it ever happens. The safety arguments are in docs/development/decisions: 0002
-(grants), 0005 (quorum overrides), 0007 (ownership tokens), and 0011, 0012 and 0046 (takeovers).
+simulations check that nothing outside it ever happens. The safety arguments are in
+docs/development/architecture/holding.md.
 """
 
 from collections.abc import Mapping

@@ -198,10 +198,12 @@ class LeaseHolder:
         return self.stage == DISARMED or self._is_dismissed
 
     def set_mode(self, mode: Mode, now: float) -> list[Effect]:
-        """Follow the rules of ``mode`` from now on, without interrupting a group (docs/development/decisions/0049).
+        """Follow the rules of ``mode`` from now on, without interrupting a group.
 
         The mode must already be durable. A repeated call completes what a restart of the guard has interrupted. Raise
         ``Refused``, without any effect, while a takeover depends on the present policy.
+
+        See docs/development/architecture/pairs.md.
         """
         effects: list[Effect] = []
         if (mode.policy, mode.ttl) != (self.policy, self._policy_ttl):
@@ -397,7 +399,7 @@ class LeaseHolder:
     def begin_frozen_stop(self, group: str, now: float) -> None:
         """Record that a frozen group is thawed only to stop, or that its stop makes progress.
 
-        For all other rules it stays frozen (docs/development/decisions/0107).
+        For all other rules it stays frozen (docs/development/architecture/fencing.md).
         """
         self.frozen[group].is_stopping, self.frozen[group].fence_at = True, now + MAX_FROZEN_SECONDS
 

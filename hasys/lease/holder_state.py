@@ -170,7 +170,10 @@ class EpochTracker:
 
 
 class OwnershipTokens:
-    """The groups that this node ran last, with their epochs. Tokens survive a power failure (decision 0007)."""
+    """The groups that this node ran last, with their epochs. Tokens survive a power failure.
+
+    See docs/development/architecture/pairs.md.
+    """
 
     def __init__(self, owned: Mapping[str, int]) -> None:
         self.owned = dict(owned)

@@ -2,7 +2,7 @@
 
 The cluster follows the path ``majority - leases - tokens`` of :mod:`hasys.lease.policy_change`, and its members do not
 change. Safety never depends on whether a member is really absent or lost. This module does no I/O. The safety argument
-is in docs/development/decisions/0076.
+is in docs/development/architecture/pairs.md.
 """
 
 from collections.abc import Set

@@ -7,7 +7,7 @@ The modes form a tree with ``safe`` at its root::
 Every other takeover policy, and every other setting of one, is a branch like that of ``arbiter``. Any two adjacent
 modes are safe together. The leader moves to a further mode only after both nodes have confirmed the current one, so the
 nodes are never more than one mode apart. This module does no I/O. The safety argument is in
-docs/development/decisions/0049, and the simulation in tests/sim/grants runs this same code.
+docs/development/architecture/pairs.md, and the simulation in tests/sim/grants runs this same code.
 """
 
 from collections.abc import Mapping, Set

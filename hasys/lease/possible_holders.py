@@ -343,5 +343,8 @@ class PossibleHolders:
         return seconds
 
     def _is_excused(self, node: str) -> bool:
-        """Return whether a confirmation that the node is off replaces its reports (docs/development/decisions/0077)."""
+        """Return whether a confirmation that the node is off replaces its reports.
+
+        See docs/development/architecture/recovery.md.
+        """
         return self.is_only_voter and self.rules.needs_fresh_reports and node in self._fenced

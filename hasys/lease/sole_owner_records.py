@@ -1,7 +1,7 @@
 """The sole-owner records of the ``gateway`` policy, and what is known about their presence on the disk.
 
-A record lets a node run a group without a lease, a router or a peer (docs/development/decisions/0046). It counts only
-once it is certainly on the disk, and it must be reported for as long as it may be there. This module does no I/O.
+A record lets a node run a group without a lease, a router or a peer (docs/development/architecture/pairs.md). It counts
+only once it is certainly on the disk, and it must be reported for as long as it may be there. This module does no I/O.
 """
 
 from collections.abc import Mapping, Set

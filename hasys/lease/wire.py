@@ -125,7 +125,7 @@ class KeepAlive:
     """
     health: GuardHealth = UNKNOWN_HEALTH
     overrides: tuple[tuple[str, int, bool], ...] = ()
-    """The groups held by a quorum override instead of a grant (docs/development/decisions/0005).
+    """The groups held by a quorum override instead of a grant (docs/development/architecture/leases.md).
 
     Each entry has the group, an epoch that no leader assigned, and whether the override still renews itself because no
     leader has answered.

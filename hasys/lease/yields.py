@@ -1,8 +1,10 @@
-"""Yields: how a broken Active of a pair passes groups to its peer without a leader (docs/development/decisions/0074).
+"""Yields: how a broken Active of a pair passes groups to its peer without a leader.
 
 The Active announces a fault, and the peer answers with the groups that it accepts. The Active fences such a group and
 then announces it as yielded, which lets the peer take it over. The heartbeats or the arbiter carry the announcements.
 This module does no I/O.
+
+See docs/development/architecture/pairs.md.
 """
 
 from collections.abc import Iterable, Set

@@ -1,7 +1,7 @@
 """Failure detection expressed as a heartbeat interval and a number of misses, and the timing that follows from it.
 
 The product of the two values is the detection time: the time without heartbeats after which the other nodes act. See
-docs/development/decisions/0051.
+docs/development/architecture/leases.md.
 """
 
 from collections.abc import Mapping

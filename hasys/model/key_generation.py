@@ -2,7 +2,7 @@
 
 The number is 0 in a new cluster and grows with each replacement. Every member's certificate states it, as the serial
 number in the subject. Members accept each other only within one generation. See
-docs/development/decisions/0050-replacing-a-lost-peer.md.
+docs/development/architecture/recovery.md.
 """
 
 import hmac

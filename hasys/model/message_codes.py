@@ -60,7 +60,7 @@ class ReasonKind(StrEnum):
     REPLICA_CHOICE_NEEDED = "ReplicaChoiceNeeded"
     """After a restore, an operator must choose a replica. The node is the likely newest one, if hasys can tell."""
 
-    # The same without a leader. The node is the one that observes this (decision 0108).
+    # The same without a leader. The node is the one that observes this (docs/development/architecture/recovery.md).
     START_PENDING = "StartPending"
     """This node starts the group by itself after ``GroupView.starts_in``. An operator need not act."""
     FROZEN = "Frozen"

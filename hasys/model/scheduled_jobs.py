@@ -1,4 +1,4 @@
-"""The names and locations of scheduled jobs (docs/development/decisions/0081).
+"""The names and locations of scheduled jobs (docs/development/architecture/protect.md).
 
 The paths appear in users' crontabs and in drop-ins, so they are a stored format.
 """

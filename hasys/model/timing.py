@@ -157,7 +157,7 @@ def add_clock_drift_margin(ttl: float) -> float:
     """Return the time that must pass on one clock to be sure that ``ttl`` has passed on any other clock.
 
     The result is ttl (1 + rho) / (1 - rho). The approximation ttl (1 + 2 rho) is 0.02% too short when both clocks are
-    at their limits; see docs/development/decisions/0002.
+    at their limits; see docs/development/architecture/leases.md.
     """
     return ttl * (1 + RHO) / (1 - RHO)
 

@@ -2,7 +2,7 @@
 
 Such a cluster has no majority while one node is lost. The node that owns the record therefore changes its own durable
 copy, and publishes the result when the store is available. Another node may be promoted only after the owner has handed
-the record over, or under a quorum override. See docs/development/decisions/0025-postgresql-replica-record.md.
+the record over, or under a quorum override. See docs/development/architecture/replicas.md.
 """
 
 from dataclasses import dataclass, field, replace

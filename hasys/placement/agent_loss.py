@@ -1,4 +1,4 @@
-"""Decide which groups a node gives up when its agent is lost (docs/development/decisions/0074).
+"""Decide which groups a node gives up when its agent is lost (docs/development/architecture/pairs.md).
 
 Without an agent, a group's programs run unmonitored. That is better than a fence after which no node starts them.
 """

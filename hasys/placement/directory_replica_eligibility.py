@@ -249,7 +249,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 def _should_use_final_writes(group: Group, view: ClusterView) -> bool:
     """Return whether the last primary has saved state that the other members lack, and none of them has run the group.
 
-    See docs/development/decisions/0107.
+    See docs/development/architecture/fencing.md.
     """
     record, incarnations = group.record.directories, current_incarnations(group, view)
     primary = record.writer

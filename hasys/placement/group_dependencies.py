@@ -2,8 +2,8 @@
 
 A group does not begin to start until its dependencies run, on whichever node. This applies after a power outage, a
 failover or an operator's start. A running group keeps running when a dependency stops or fails (see
-docs/development/decisions/0030). This module therefore never takes a group from its node. It only records what is
-missing, and the assigned node waits.
+docs/development/architecture/placement.md). This module therefore never takes a group from its node. It only records
+what is missing, and the assigned node waits.
 """
 
 from collections.abc import Mapping

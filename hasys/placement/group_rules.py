@@ -2,7 +2,8 @@
 
 The group that has a rule yields to the group that the rule names, and the rules form no cycle. A named group is
 therefore placed first, and each yielding group adapts to the result, so placement converges without scores. A group
-with a ``with`` rule is a *follower*, and the group that it names is its *anchor*. See docs/development/decisions/0072.
+with a ``with`` rule is a *follower*, and the group that it names is its *anchor*. See
+docs/development/architecture/placement.md.
 
 Read next: :mod:`hasys.placement.rule_enforcement`, which acts on a violated rule.
 """

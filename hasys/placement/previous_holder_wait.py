@@ -23,7 +23,7 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
     """Assign a group to the node that holds it under a quorum override, and return whether there is such a node.
 
     The node keeps serving. The assignment is made once every reachable node has been heard from. See
-    docs/development/decisions/0005.
+    docs/development/architecture/leases.md.
     """
     group = builder.groups[name]
     node = group.quorum_override_holder

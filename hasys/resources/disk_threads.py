@@ -1,7 +1,7 @@
 """Run calls that may block on a user's disk or mount, forever if it hangs.
 
 These calls have their own threads, because the agent needs its small thread pool for the addresses of all groups.
-docs/development/decisions/0110-child-processes.md explains why they do not run in a child process.
+docs/development/architecture/processes.md explains why they do not run in a child process.
 """
 
 import errno

@@ -1,4 +1,4 @@
-"""Fence a node through levels of devices. See docs/development/decisions/0072.
+"""Fence a node through levels of devices. See docs/development/architecture/fencing.md.
 
 Each round tries every level once, in order, so a device that does not respond delays the next level by one timeout.
 A level succeeds only if all of its devices do.

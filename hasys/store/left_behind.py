@@ -1,7 +1,7 @@
 """Make a member that a survivor has left behind a survivor too, so that an operator chooses between their data.
 
 Nobody has confirmed that the others are off. The new generation therefore awaits the survivor from its first moment,
-and runs only the groups that already run here. See docs/development/decisions/0106-serving-side.md.
+and runs only the groups that already run here. See docs/development/architecture/recovery.md.
 """
 
 from contextlib import closing

@@ -3,7 +3,7 @@
 The survivor has every committed entry, because a commit needs both nodes. Its store rewrites its log so that the state
 names no data on the lost node. The new machine starts with an empty log that may vote. It can elect only the survivor,
 and until it does, the survivor has no leader, unless it was the only voter. See
-docs/development/decisions/0050-replacing-a-lost-peer.md.
+docs/development/architecture/recovery.md.
 """
 
 import secrets

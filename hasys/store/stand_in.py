@@ -1,4 +1,7 @@
-"""Start the process that hands over replica records for an agent that cannot run (docs/development/decisions/0074)."""
+"""Start the process that hands over replica records for an agent that cannot run.
+
+See docs/development/architecture/pairs.md.
+"""
 
 import asyncio
 import logging

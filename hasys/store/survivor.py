@@ -1,7 +1,7 @@
 """Start a cluster generation from a survivor's own log, after an operator has confirmed that the others are off.
 
 The survivor becomes the only voter, and the groups that it runs are not interrupted. The members and the policy stay as
-they are, so the others rejoin when they return. See docs/development/decisions/0077-survivor.md.
+they are, so the others rejoin when they return. See docs/development/architecture/recovery.md.
 """
 
 import secrets

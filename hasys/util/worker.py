@@ -2,7 +2,7 @@
 
 A thread does not suffice: it cannot be killed, it shares the memory, and some calls keep the interpreter lock. The
 child is a new interpreter, because gRPC's threads do not survive a fork. It starts with the first call and then stays.
-See docs/development/decisions/0110-child-processes.md.
+See docs/development/architecture/processes.md.
 """
 
 import logging

@@ -1,4 +1,4 @@
-/* n2 and a witness boot while n1 may serve in standalone mode (docs/development/decisions/0106).
+/* n2 and a witness boot while n1 may serve in standalone mode (docs/development/architecture/recovery.md).
  *
  * Standalone mode begins only while n2 is off, and n1 then runs no store. The leader grants the group to n2 at any time.
  *

@@ -1,4 +1,4 @@
-/* Thawing a frozen group (docs/development/decisions/0075).
+/* Thawing a frozen group (docs/development/architecture/fencing.md).
 
    Node A ran the group at epoch 1 and is frozen. Its programs must never continue after node B has run the group. The
    lease rules, which keep both from running at once, are assumed: B starts nothing while a grant or a lock of A is

@@ -1,4 +1,4 @@
-/* Stopping a frozen group, and the use of what it saves (docs/development/decisions/0107).
+/* Stopping a frozen group, and the use of what it saves (docs/development/architecture/fencing.md).
 
    Node A is the recorded primary and is frozen. B is in sync, and may run the group at any time, with or without the
    store. Both can reboot. A's final writes must reach no client, never displace B's writes, and never be discarded.

@@ -1,4 +1,4 @@
-/* Restarting a group whose pair lease has expired, without a leader (docs/development/decisions/0075).
+/* Restarting a group whose pair lease has expired, without a leader (docs/development/architecture/fencing.md).
 
    Node A has the token and had offered the group, so node B is armed and may exclude A at any time. Each direction
    carries the newest heartbeat, for any length of time. No leader deletes a record.

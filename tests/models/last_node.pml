@@ -1,4 +1,4 @@
-/* The last-node mode (docs/development/decisions/0076), for one group with replicated data on two nodes.
+/* The last-node mode (docs/development/architecture/pairs.md), for one group with replicated data on two nodes.
 
    The log is one register, and a lease ends at an arbitrary moment: Raft, deposed leaders and clocks are left to
    tests/sim. Any step can be delayed forever, which covers crashes and partitions. A node that an operator has

@@ -1,4 +1,4 @@
-/* A member that a survivor has left behind, and one group with replicated data (docs/development/decisions/0106).
+/* A member that a survivor has left behind, and one group with replicated data (docs/development/architecture/recovery.md).
  *
  * The member wrote last. The operator confirms that it is off, perhaps wrongly. From then on, both machines boot in any
  * order, and the link may fail. Nobody chooses a side, so no write since the confirmation may leave the service, and a

@@ -1,4 +1,4 @@
-/* n1 has the token of a group and has stopped it without a leader (docs/development/decisions/0077).
+/* n1 has the token of a group and has stopped it without a leader (docs/development/architecture/recovery.md).
  *
  * An operator may force the group onto n2 before the link returns. The leader hears the two guards in any order.
  *

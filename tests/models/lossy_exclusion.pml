@@ -1,4 +1,4 @@
-/* Under the gateway policy, X excludes Y although it loses some echoes (docs/development/decisions/0046, rule 4).
+/* Under the gateway policy, X excludes Y although it loses some echoes (docs/development/architecture/pairs.md, rule 4).
  *
  * A step is one heartbeat period. X hears Y in a period in which the echoes of both nodes return. The links fail in the
  * worst way: X loses its echo whenever Y's returns, and so never hears Y. Y starts with a full lease.

@@ -1,5 +1,5 @@
 /*
- * The return of an in-sync set for a node whose agent cannot run (docs/development/decisions/0074-stepping-aside.md).
+ * The return of an in-sync set for a node whose agent cannot run (docs/development/architecture/pairs.md).
  *
  * The Standby must never become the primary without a write that the Active has acknowledged. The Active may start
  * again at any time, as if it never lost its token.

@@ -1,4 +1,4 @@
-/* A broken Active, X, yields a group to its Standby, Y, under the gateway policy (docs/development/decisions/0074).
+/* A broken Active, X, yields a group to its Standby, Y, under the gateway policy (docs/development/architecture/pairs.md).
  *
  * Heartbeats are lost and delayed, and a node applies only those that are newer than the last one. X's pair lease never
  * expires, which is the worst case. A leader can come and go, X can restart its guard or boot, and X can exclude Y.

@@ -1,4 +1,4 @@
-/* A pair under a takeover policy, whose survivor is the only voter (docs/development/decisions/0077).
+/* A pair under a takeover policy, whose survivor is the only voter (docs/development/architecture/recovery.md).
  *
  * The peer is off when the operator confirms it. It may then boot, the link may fail, and the survivor's store may
  * restart at any time. The peer takes over only after a leader has answered it and the survivor's lease has run out.

@@ -1,4 +1,4 @@
-/* Two survivors, each the only voter of its own generation, with two groups (docs/development/decisions/0077).
+/* Two survivors, each the only voter of its own generation, with two groups (docs/development/architecture/recovery.md).
  *
  * The link may fail and a machine may reboot at any time. An operator may stop a group, or make one of the two yield.
  *

@@ -25,8 +25,6 @@ ANCHOR_LINK = re.compile(r"\]\(([^)#\s]*)#([^)\s]+)\)")
 SOURCE_PATH = re.compile(r"(?<![\w./-])((?:\w+/)+[\w-]+\.(?:py|proto|sh))\b")
 CODE_BLOCK = re.compile(r"^```[^\n]*\n(.*?)^```", re.M | re.S)
 PAGES = sorted([ROOT / "README.md", ROOT / "witness" / "README.md", *(ROOT / "docs").rglob("*.md")])
-COMMAND_PAGES = [page for page in PAGES if page.parent.name != "decisions"]
-"""The pages whose commands are checked. Decision records are excluded because they also mention rejected commands."""
 WALKTHROUGHS = [
     "apply.md",
     "power-loss.md",
@@ -226,20 +224,20 @@ def _qualified_names(scope: ast.AST, prefix: str = "") -> Iterator[str]:
             yield from _qualified_names(node, f"{prefix}{node.name}.")
 
 
-@pytest.mark.parametrize("page", COMMAND_PAGES, ids=lambda p: str(p.relative_to(ROOT)))
+@pytest.mark.parametrize("page", PAGES, ids=lambda p: str(p.relative_to(ROOT)))
 def test_referenced_commands_and_options_exist(page: Path) -> None:
     commands = [m[1] for line in _code_snippets(page) if (m := re.match(r"(?:sudo )?hasys ([a-z-].*)", line))]
     assert [c for c in commands if _first_unknown_argument(c.split("  #")[0].split())] == []
 
 
-@pytest.mark.parametrize("page", COMMAND_PAGES, ids=lambda p: str(p.relative_to(ROOT)))
+@pytest.mark.parametrize("page", PAGES, ids=lambda p: str(p.relative_to(ROOT)))
 def test_commands_after_a_prompt_parse(page: Path) -> None:
     blocks = re.findall(r"^ *```console[^\n]*\n(.*?)^ *```", page.read_text("utf-8"), re.M | re.S)
     lines = [line for block in blocks for line in re.findall(r"^ *[\w-]+[#$] (.*)", block.replace("\\\n", " "), re.M)]
     assert [error for line in lines for error in usage_errors(line)] == []
 
 
-@pytest.mark.parametrize("page", COMMAND_PAGES, ids=lambda p: str(p.relative_to(ROOT)))
+@pytest.mark.parametrize("page", PAGES, ids=lambda p: str(p.relative_to(ROOT)))
 def test_referenced_make_targets_exist(page: Path) -> None:
     targets = {*re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M), *SUITES}
     referenced = {m[1] for line in _code_snippets(page) if (m := re.match(r"make ([a-z0-9-]+)", line))}

@@ -1,4 +1,7 @@
-"""Test what becomes of the writes with which a frozen group saves its state (docs/development/decisions/0107)."""
+"""Test what becomes of the writes with which a frozen group saves its state.
+
+See docs/development/architecture/fencing.md.
+"""
 
 import pytest
 

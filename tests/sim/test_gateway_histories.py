@@ -1,4 +1,4 @@
-"""Test the ``gateway`` policy in random histories, and in the scripted ones of decision 0046.
+"""Test the ``gateway`` policy in random and in scripted histories.
 
 Every step of every history checks that one node at most serves a group and that no acknowledged write is lost.
 """

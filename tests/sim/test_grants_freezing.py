@@ -1,4 +1,4 @@
-"""Test the freezing of groups whose right expires (docs/development/decisions/0075).
+"""Test the freezing of groups whose right expires (docs/development/architecture/fencing.md).
 
 Every step checks that one node at most serves a group, and every thaw that no other node has served it in between.
 """

@@ -1,4 +1,4 @@
-"""Test the last-node mode in the simulation of the lease protocol (docs/development/decisions/0076)."""
+"""Test the last-node mode in the simulation of the lease protocol (docs/development/architecture/pairs.md)."""
 
 from collections.abc import Collection, Set
 from dataclasses import replace

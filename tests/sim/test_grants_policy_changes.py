@@ -1,6 +1,6 @@
 """Test changes of the two-node policy and of the third voter: random histories, a fault at every step, and mutations.
 
-The rule numbers are those of docs/development/decisions/0049.
+The rule numbers are those of "Changing the policy" in docs/development/architecture/pairs.md.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
@@ -454,7 +454,7 @@ def test_removal_of_a_rule_is_detected(mutation: str) -> None:
     )
 
 
-# ---------------------------------------------------------------------- Changes of the TTL (decision 0100)
+# ---------------------------------------------------------------------- Changes of the TTL
 
 TTL_STEPS = 4
 SHORT, LONG = 1.0, 6.0

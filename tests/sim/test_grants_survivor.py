@@ -1,7 +1,8 @@
 """Simulate a pair whose survivor becomes the only voter, with the real grantor, holder, locks and gateway rights.
 
 The peer's store stays off, so the survivor votes alone for the whole history. That prolongs the seconds between the
-return of the peer's guard and the promotion of its store, in which the rules of decision 0077 matter.
+return of the peer's guard and the promotion of its store, in which the rules of
+docs/development/architecture/recovery.md matter.
 """
 
 from dataclasses import replace

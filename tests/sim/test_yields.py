@@ -1,4 +1,4 @@
-"""Test that a broken Active yields its groups without a leader (docs/development/decisions/0074).
+"""Test that a broken Active yields its groups without a leader (docs/development/architecture/pairs.md).
 
 Every step of every history checks that one node at most serves a group. Under ``gateway`` it also checks the data.
 """

@@ -2,7 +2,7 @@
 
 The tunnel is mutual TLS on the consensus port, and ignores validity periods. The store sends one byte, which says
 whether its clock would fail gRPC's handshake. Everything after that is HTTP/2.
-See docs/development/decisions/0109-wrong-dates.md.
+See docs/development/architecture/access.md.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """The channel on which members get new certificates: one request and one reply over mutual TLS on the consensus port.
 
 It ignores validity periods, so that an expired certificate can be renewed. The server only authenticates the caller,
-and leaves the work to a helper process. See docs/development/decisions/0079-certificate-renewal.md.
+and leaves the work to a helper process. See docs/development/architecture/access.md.
 """
 
 import logging

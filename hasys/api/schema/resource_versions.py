@@ -1,7 +1,7 @@
 """The one case in which the resource versions of a cluster decrease.
 
 Each survivor numbers its changes in a range of its own. A client that has followed one survivor may later follow
-another with a lower range (docs/development/decisions/0077-survivor.md).
+another with a lower range (docs/development/architecture/recovery.md).
 """
 
 from hasys.model.placement_records import RECOVERY_JUMP

@@ -1,7 +1,7 @@
 """The Tasks service, which runs ``hasys`` commands as root on this machine, at once or after an approval.
 
 A task is kept on its node and not in the replicated state, because its most important uses have no majority. See
-docs/development/decisions/0053-tasks.md.
+docs/development/architecture/access.md.
 """
 
 import asyncio

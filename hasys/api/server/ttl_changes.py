@@ -1,4 +1,4 @@
-"""Make two nodes adopt the TTL of an applied Cluster for their takeovers (docs/development/decisions/0100)."""
+"""Make two nodes adopt the TTL of an applied Cluster for their takeovers (docs/development/architecture/pairs.md)."""
 
 import math
 from collections.abc import Iterable, Sequence

@@ -2,7 +2,7 @@
 
 The commands run as root on the target node and talk to its guard directly. This module does not judge whether the
 override is safe. The operator takes that responsibility, the guard refuses while a leader is reachable, and the
-leader's decisions apply again as soon as there is a leader. See docs/development/decisions/0005-quorum-override.md and
+leader's decisions apply again as soon as there is a leader. See docs/development/architecture/holding.md and
 docs/guides/service-down.md.
 """
 

@@ -2,7 +2,7 @@
 
 Both files have the same bytes: the content, and then a seal with a serial number and a checksum. A write replaces the
 file before the copy, and a removal begins with the copy. A file that is older than its copy, or missing, is therefore
-never the result of a crash. See docs/development/decisions/0105-damaged-files.md.
+never the result of a crash. See docs/development/architecture/consensus.md.
 
 Earlier versions read a record like any other file, and write it without a seal. Such a file prevails over the copy.
 """

@@ -1,1 +1,1 @@
-"""Crash-consistent clones of replicated directories. See docs/development/decisions/0093-consistent-clones.md."""
+"""Crash-consistent clones of replicated directories. See docs/development/architecture/backups.md."""

@@ -173,7 +173,8 @@ class InSyncSet:
         """Note in the replica metadata that only this replica has the writes that follow, and then allow them.
 
         Another node may have become the primary. The generation therefore stays, so that the note outranks no set
-        (docs/development/decisions/0107). Its effect is that a resync from another primary preserves what it replaces.
+        (docs/development/architecture/fencing.md). Its effect is that a resync from another primary preserves what it
+        replaces.
         """
 
         def on_stored() -> None:

@@ -2,7 +2,7 @@
 
 SQLite checks only the structure of its file. The *seal* is a setting with checksums of those rows and a serial number,
 which changes in the same transaction as they do. A record beside the database follows that number after the commit, so
-a database with a lower one was removed or replaced. See docs/development/decisions/0105-damaged-files.md.
+a database with a lower one was removed or replaced. See docs/development/architecture/consensus.md.
 """
 
 import threading

@@ -1,4 +1,4 @@
-"""The parts of a web manager that runs as a group. Decision 0055 explains the design.
+"""The parts of a web manager that runs as a group. docs/development/architecture/access.md explains the design.
 
 - ``hasys/manager/protection/active.py`` adapts the manager that runs at the virtual IP.
 - ``hasys/manager/protection/standby.py`` runs on every node, and redirects the node's own address to the virtual IP.

@@ -1,4 +1,4 @@
-"""Replace the CA of a running cluster. See docs/development/decisions/0079-certificate-renewal.md."""
+"""Replace the CA of a running cluster. See docs/development/architecture/access.md."""
 
 import asyncio
 import shlex

@@ -1,7 +1,7 @@
 """The steps with which the survivor of a two-node cluster replaces its lost peer. They need root on the survivor.
 
 The survivor's new certificate is the point of no return. An interruption before it changes nothing, and the next
-attempt repeats every later step. See docs/development/decisions/0050-replacing-a-lost-peer.md.
+attempt repeats every later step. See docs/development/architecture/recovery.md.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Have the agent stop the groups that a shutdown could not hand over (docs/development/decisions/0107)."""
+"""Have the agent stop the groups that a shutdown could not hand over (docs/development/architecture/fencing.md)."""
 
 import asyncio
 import os

@@ -1,6 +1,8 @@
-"""Record on one of two nodes what a leader would record, while there is none (decision 0108).
+"""Record on one of two nodes what a leader would record, while there is none.
 
 These events only inform people. With a witness, the other side may have a leader, and tells the story itself.
+
+See docs/development/architecture/recovery.md.
 """
 
 import logging

@@ -1,7 +1,9 @@
-"""Stop the programs of a frozen group in order, without a right and without a network (decision 0107).
+"""Stop the programs of a frozen group in order, without a right and without a network.
 
 Another node may be running the group. Only resources with processes are therefore stopped here, and their scripts have
 no network either. The fence that follows removes the rest.
+
+See docs/development/architecture/fencing.md.
 """
 
 import logging

@@ -28,7 +28,8 @@ LAPSE_SECONDS = 120.0
 class LocalShutdown:
     """Stops the groups once the shutdown has begun, and any group that has been frozen for too long.
 
-    The shutdown is neither stored nor passed to a leader, so the groups run again after the boot (decision 0107).
+    The shutdown is neither stored nor passed to a leader, so the groups run again after the boot
+    (docs/development/architecture/fencing.md).
     """
 
     def __init__(self, context: NodeContext, groups: Mapping[str, GroupReconciler], config: NodeConfig) -> None:

@@ -1,4 +1,4 @@
-"""Kill a guard that hangs, so that systemd restarts it (docs/development/decisions/0013).
+"""Kill a guard that hangs, so that systemd restarts it (docs/development/architecture/processes.md).
 
 systemd's watchdog cannot tell a hung guard from a paused machine. This one counts its own checks instead of seconds, so
 a pause of any length costs one check.

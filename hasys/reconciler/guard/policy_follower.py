@@ -1,7 +1,7 @@
 """Follow the steps of a policy change on this node, and confirm each one to the leader.
 
 The node first saves the step's mode, then the agent and the guard switch to it. The node confirms the step once nothing
-that it did under the previous mode is unknown to the store. See docs/development/decisions/0049.
+that it did under the previous mode is unknown to the store. See docs/development/architecture/pairs.md.
 """
 
 import logging

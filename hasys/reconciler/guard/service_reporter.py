@@ -32,9 +32,9 @@ PORT_SECONDS = 30.0
 class Isolation:
     """Recognizes that a group on this node is cut off from its clients.
 
-    A shared disk keeps the locks of ``arbiter`` valid, so the peer takes over only if this node yields (decision 0074).
-    ``get_faults`` returns this node's network faults under that policy, and none under the others. A group without a
-    virtual IP is judged by the interfaces that ``get_uplinks`` returns.
+    A shared disk keeps the locks of ``arbiter`` valid, so the peer takes over only if this node yields
+    (docs/development/architecture/pairs.md). ``get_faults`` returns this node's network faults under that policy, and
+    none under the others. A group without a virtual IP is judged by the interfaces that ``get_uplinks`` returns.
     """
 
     def __init__(

@@ -1,4 +1,7 @@
-"""Let a long node step outlast its timeout for as long as it makes progress. See decision 0091."""
+"""Let a long node step outlast its timeout for as long as it makes progress.
+
+See docs/development/architecture/processes.md.
+"""
 
 import math
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,4 @@
-"""Hand over the replica records of a node of a pair whose agent cannot run (docs/development/decisions/0074).
+"""Hand over the replica records of a node of a pair whose agent cannot run (docs/development/architecture/pairs.md).
 
 The node's store starts this process. It takes the agent's role lock, so nothing else starts a group or changes a record
 on this node meanwhile.

@@ -2,7 +2,7 @@
 
 The new node runs the ``receive`` command before it may start the group. The old node then runs the ``send`` command
 before it stops anything. Afterwards the group stops and starts as usual, so the lease alone still decides which node
-may serve and write. See docs/development/decisions/0062-live-migration.md.
+may serve and write. See docs/development/architecture/replicas.md.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -2,7 +2,7 @@
 
 The commands run in :mod:`hasys.resources.application.quiesce_process`. That process is in the application's cgroup, so
 it outlives the agent, and a fence kills it together with the program. Each one ends with a thaw, so a new one may
-replace it at any time. See docs/development/decisions/0093-consistent-clones.md.
+replace it at any time. See docs/development/architecture/backups.md.
 """
 
 import json

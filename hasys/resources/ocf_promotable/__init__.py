@@ -3,5 +3,5 @@
 :mod:`.instance` keeps a node's instance running, and :mod:`.driver` promotes and demotes it. The nodes coordinate
 through :mod:`.shared_state`. :mod:`.commands` implements the Pacemaker commands that resource agents call.
 :mod:`.follower` decides when an unpromoted instance has the data, with the help of :mod:`.mysql`.
-docs/development/decisions/0071-promotable-resources.md explains the design.
+docs/development/architecture/replicas.md explains the design.
 """

@@ -2,7 +2,8 @@
 
 The result can be started like a whole copy. Its largest tables are sparse files with only the pages that the diverged
 WAL has changed. Every other page of those tables is as it was at the fork, so the new primary took over with it.
-Whatever is needed to read the changed rows stays whole: catalogs, TOAST tables and indexes. See decision 0091.
+Whatever is needed to read the changed rows stays whole: catalogs, TOAST tables and indexes. See
+docs/development/architecture/processes.md.
 """
 
 import os

@@ -1,7 +1,8 @@
 """Decide whether the start or stop of a unit makes progress.
 
 A service asks systemd for more time with ``EXTEND_TIMEOUT_USEC``. No property shows that request, so it is recognized
-by its effect: the unit stays in one phase for longer than systemd's own timeout. See decision 0091.
+by its effect: the unit stays in one phase for longer than systemd's own timeout. See
+docs/development/architecture/processes.md.
 """
 
 import math

@@ -1,1 +1,4 @@
-"""A consensus engine that keeps the store's log in an existing etcd cluster. See docs/development/decisions/0036."""
+"""A consensus engine that keeps the store's log in an existing etcd cluster.
+
+See docs/development/architecture/consensus.md.
+"""

@@ -2,7 +2,7 @@
 
 The caller passes in the time and sends the requested transactions to etcd. The leader rewrites the key periodically,
 which shows the other members that it is alive and provides its leadership proof. Safety rests on two rules;
-docs/development/decisions/0036 gives the argument and tests/sim/grants/etcd.py tests it:
+tests/sim/grants/etcd.py tests them, and docs/development/architecture/consensus.md has the further ones:
 
 1. ``t_q`` is the *send* time of a transaction that succeeded because this member owned the key.
 2. A member becomes leader only through a transaction that finds the key at the last seen revision R. No write of an

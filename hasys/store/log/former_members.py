@@ -1,4 +1,7 @@
-"""Tell a machine that it is no longer a member, even if its CA has been replaced (docs/development/decisions/0079)."""
+"""Tell a machine that it is no longer a member, even if its CA has been replaced.
+
+See docs/development/architecture/access.md.
+"""
 
 import asyncio
 from collections.abc import Callable

@@ -3,7 +3,7 @@
 Two survivors compete if each has left the other behind. Neither log shows which confirmation came later, and the one
 that serves may merely have booted first. Each keeps the groups that it runs and starts no other, and an operator
 chooses. A member that has served without a survivor competes in the same way (:mod:`hasys.store.left_behind`). See
-docs/development/decisions/0077-survivor.md.
+docs/development/architecture/recovery.md.
 """
 
 from collections.abc import Callable

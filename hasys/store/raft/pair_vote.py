@@ -3,7 +3,7 @@
 A member without its log may vote only after a majority of the others has admitted it, which one of two voters is not.
 However, two voters commit nothing without each other, so the peer has every committed entry, and no election is decided
 without its vote. The damaged member may therefore vote for that peer and acknowledge its entries. It does not stand
-itself before it has caught up. See docs/development/decisions/0105-damaged-files.md.
+itself before it has caught up. See docs/development/architecture/consensus.md.
 
 The member must know that it was one of exactly two voters, which its damaged log cannot tell. A :class:`PairMark` says
 so. It is written once that membership is committed, and removed before anything that contradicts it reaches the log.

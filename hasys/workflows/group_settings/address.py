@@ -1,4 +1,4 @@
-"""Change a virtual IP while its group runs. See docs/development/decisions/0099-online-changes.md.
+"""Change a virtual IP while its group runs. See docs/development/architecture/addresses.md.
 
 The new address comes up beside the old one, which is removed last. Each step is an ordinary apply after which the group
 serves and can fail over. The steps depend only on the stored objects, so the same command completes an interrupted

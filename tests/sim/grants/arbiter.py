@@ -1,4 +1,4 @@
-"""Simulate two voters and a shared disk under the ``arbiter`` policy (docs/development/decisions/0012).
+"""Simulate two voters and a shared disk under the ``arbiter`` policy (docs/development/architecture/pairs.md).
 
 In addition to the two-node faults, the disk can be slow, be unreachable from one node or both, or finish a round long
 after it began. A write takes effect at some instant between its start and its end. If its node loses power, it may not

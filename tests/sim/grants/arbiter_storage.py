@@ -1,4 +1,4 @@
-"""Simulate the ``arbiter`` policy on a share or a bucket (docs/development/decisions/0047).
+"""Simulate the ``arbiter`` policy on a share or a bucket (docs/development/architecture/pairs.md).
 
 The nodes run the real :class:`RecordRounds`. In addition to the faults of a disk, the server can reboot, and it can
 execute a write long after its node has given up on it. A share holds back at most one such write of each node at a

@@ -60,7 +60,7 @@ class CombinedState(PolicyState):
 
 
 class SurvivorStore(ReconfigurableStore):
-    """A store that can be the only voter (docs/development/decisions/0077)."""
+    """A store that can be the only voter (docs/development/architecture/recovery.md)."""
 
     @property
     def only_voter(self) -> str:

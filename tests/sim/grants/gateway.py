@@ -1,4 +1,4 @@
-"""Simulate two voters behind a router under the ``gateway`` policy (docs/development/decisions/0046).
+"""Simulate two voters behind a router under the ``gateway`` policy (docs/development/architecture/pairs.md).
 
 The real lease holder, grantor, pair lease and gateway rights run in virtual time. In addition to the two-node faults,
 cables break in one direction or both, frames are lost, the router or the switch reboots, echoes are filtered, and the

@@ -1,7 +1,8 @@
 """A synchronously replicated counter per group, which detects a lost acknowledged write under ``gateway``.
 
-The model follows decisions 0032 and 0034. A node writes while the group is active there and it owns the in-sync set.
-A takeover seizes the set without asking anyone, so only the guard's protocol keeps a stale replica from serving.
+The model follows docs/development/architecture/replicas.md. A node writes while the group is active there and it owns
+the in-sync set. A takeover seizes the set without asking anyone, so only the guard's protocol keeps a stale replica
+from serving.
 """
 
 from dataclasses import dataclass, field

@@ -1,7 +1,7 @@
 """Model the kernel's side of an address lease, as hasys/guard/address_filter.py uses it.
 
 Set elements have relative timeouts. A transaction fails as a whole if it deletes an element that has expired (the fuse,
-see docs/development/decisions/0004).
+see docs/development/architecture/fencing.md).
 
 Each filter method is a generator that yields wherever the guard can be frozen: around every clock read and every
 transaction.

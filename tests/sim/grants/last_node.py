@@ -1,4 +1,4 @@
-"""Simulate two nodes and a witness that enter and leave the last-node mode (docs/development/decisions/0076).
+"""Simulate two nodes and a witness that enter and leave the last-node mode (docs/development/architecture/pairs.md).
 
 In random histories the detection of absent and lost members lies at will, because safety must not depend on it.
 """

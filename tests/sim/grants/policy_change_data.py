@@ -1,7 +1,8 @@
 """A synchronously replicated counter per group, which detects an acknowledged write that a policy change loses.
 
-The model follows decisions 0032 and 0034. The store's record of the in-sync set is a register that a node can use
-while it reaches a leader. Its owner may drop the other replica without the store, and reports that some time later.
+The model follows docs/development/architecture/replicas.md. The store's record of the in-sync set is a register that a
+node can use while it reaches a leader. Its owner may drop the other replica without the store, and reports that some
+time later.
 """
 
 from dataclasses import dataclass, field, replace
@@ -23,7 +24,7 @@ def peer_of(node: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaRules:
-    """The rules of decision 0049 for replica records. A mutation turns one of them off."""
+    """The rules of a policy change for replica records. A mutation turns one of them off."""
 
     confirms_after_report: bool = True
     """A node confirms a step only when the store has all its changes."""

@@ -1,9 +1,11 @@
-"""Simulate two nodes whose policy changes, and a witness that joins and leaves (docs/development/decisions/0049).
+"""Simulate two nodes whose policy changes, and a witness that joins and leaves.
 
 The real lease holder, grantor, arbiter locks and step sequence run while an operator requests, redirects and undoes
 changes. The agents learn of each step late, and reach the stores independently of their guards. S1a must hold at every
 step, and no acknowledged write may be lost. Once the faults have stopped, the change must complete and every group must
 be served.
+
+See docs/development/architecture/pairs.md.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,5 +1,5 @@
 """Simulate two voters under the ``safe`` policy, which uses ownership tokens instead of timed leases
-(docs/development/decisions/0007).
+(docs/development/architecture/pairs.md).
 
 In addition to the common faults, the link between the nodes is cut, one node is powered off, or both are powered off
 and one returns. At every step S1a must hold and no group may have its token on both disks. Every group must be served

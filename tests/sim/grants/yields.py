@@ -1,4 +1,7 @@
-"""A mixin for the simulations of a pair, in which a broken node yields its groups (docs/development/decisions/0074)."""
+"""A mixin for the simulations of a pair, in which a broken node yields its groups.
+
+See docs/development/architecture/pairs.md.
+"""
 
 from functools import partial
 

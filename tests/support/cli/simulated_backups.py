@@ -30,7 +30,7 @@ _REPLIES: dict[Any, object] = {
 
 @dataclass
 class SimulatedBackups:
-    """Follows decision 0095, except that the files are replaced in an instant."""
+    """Follows docs/development/architecture/backups.md, except that the files are replaced in an instant."""
 
     has_room: bool = True
     has_changed_programs: bool = False

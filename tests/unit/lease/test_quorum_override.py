@@ -1,6 +1,8 @@
-"""Test each rule of quorum overrides, on the guard's side and on the leader's (docs/development/decisions/0005).
+"""Test each rule of quorum overrides, on the guard's side and on the leader's.
 
 Times are seconds on the clock of the side under test.
+
+See docs/development/architecture/leases.md.
 """
 
 import itertools

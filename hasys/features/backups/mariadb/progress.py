@@ -1,4 +1,7 @@
-"""Wait for the programs of a replay for as long as they make progress. See decision 0091."""
+"""Wait for the programs of a replay for as long as they make progress.
+
+See docs/development/architecture/processes.md.
+"""
 
 import os
 from collections.abc import Callable

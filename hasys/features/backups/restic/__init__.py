@@ -1,1 +1,4 @@
-"""The backups of groups in restic repositories. No other package runs restic. See decision 0094."""
+"""The backups of groups in restic repositories. No other package runs restic.
+
+See docs/development/architecture/backups.md.
+"""

@@ -1,6 +1,8 @@
-"""The order of the steps of a restore in place. Any node that starts the group can continue it. See decision 0095.
+"""The order of the steps of a restore in place. Any node that starts the group can continue it.
 
 At every moment, the files of a replica are all old, all restored, or covered by an unfinished marker.
+
+See docs/development/architecture/backups.md.
 """
 
 from collections.abc import Sequence

@@ -1,1 +1,4 @@
-"""The part of the feature that runs in the agent: a Standby's copy of the Active's newer software (decision 0111)."""
+"""The part of the feature that runs in the agent: a Standby's copy of the Active's newer software.
+
+See docs/development/architecture/protect.md.
+"""

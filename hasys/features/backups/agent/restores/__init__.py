@@ -1,1 +1,1 @@
-"""The part of the agent in ``hasys data restore``. See decision 0095."""
+"""The part of the agent in ``hasys data restore``. See docs/development/architecture/backups.md."""

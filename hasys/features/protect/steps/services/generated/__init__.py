@@ -1,1 +1,1 @@
-"""Generate units for Compose projects and for programs that have none. See decision 0085."""
+"""Generate units for Compose projects and for programs that have none. See docs/development/architecture/protect.md."""
