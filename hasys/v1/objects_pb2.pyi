@@ -426,7 +426,7 @@ Global___GroupSpec: _TypeAlias = GroupSpec  # noqa: Y015
 
 @_typing.final
 class GroupBackup(_message.Message):
-    """Defines where and how often a group is backed up. "hasys data backup" sets it up. From cluster level 33."""
+    """Defines where and how often a group is backed up. "hasys data backup" sets it up."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1338,7 +1338,7 @@ class GroupStatus(_message.Message):
     destination_until: _builtins.int
     """When the destination expires, in seconds since 1970."""
     loss_accepted_epoch: _builtins.int
-    """The epoch in which an operator gave up the data of a promotable OcfResource on the other nodes. From cluster level 26."""
+    """The epoch in which an operator gave up the data of a promotable OcfResource on the other nodes."""
     reason_checksum: _builtins.int
     """With `typed_reason`: the CRC-32 of `reason`. If it differs, an older leader has replaced only the text."""
     codes: _builtins.str
@@ -1378,13 +1378,9 @@ class GroupStatus(_message.Message):
         """The most recent drill that had a chosen time or backup, or that kept its sandbox."""
 
     @_builtins.property
-    def backup(self) -> Global___GroupBackupStatus:
-        """From cluster level 33."""
-
+    def backup(self) -> Global___GroupBackupStatus: ...
     @_builtins.property
-    def restore(self) -> Global___RestoreStatus:
-        """From cluster level 33."""
-
+    def restore(self) -> Global___RestoreStatus: ...
     @_builtins.property
     def adoption(self) -> Global___Adoption:
         """Present if "hasys protect --from" created the group."""
@@ -1399,7 +1395,7 @@ class GroupStatus(_message.Message):
 
     @_builtins.property
     def diverged_writes(self) -> _containers.RepeatedCompositeFieldContainer[Global___DivergedWrites]:
-        """The acknowledged writes that have left the service when two sides met. An older leader records none."""
+        """The acknowledged writes that have left the service when two sides met."""
 
     def __init__(
         self,
@@ -1979,7 +1975,7 @@ class Copies(_message.Message):
     sealed: _builtins.bool
     """One of `standbys` is taking over, so no standby may stream from the primary."""
     owner: _builtins.str
-    """With two nodes and no witness: the node that may change the record without the store. From cluster level 21."""
+    """With two nodes and no witness: the node that may change the record without the store."""
     requester: _builtins.str
     """A node that waits for the other node to make it the owner."""
     @_builtins.property
@@ -2281,6 +2277,7 @@ class ResourceStatus(_message.Message):
     JOBS_ENDLESS_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
     UNRESERVED_IN_GUEST_FIELD_NUMBER: _builtins.int
+    ESCAPED_FIELD_NUMBER: _builtins.int
     PROMOTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
@@ -2306,13 +2303,15 @@ class ResourceStatus(_message.Message):
     probing: _builtins.bool
     """For a farm's address: the node sends multicast probes although it is not Running. Absent otherwise."""
     progress: _builtins.int
-    """For a long start or stop: a counter that rises while it makes progress. Absent otherwise. From cluster level 32."""
+    """For a long start or stop: a counter that rises while it makes progress. Absent otherwise."""
     jobs_endless: _builtins.bool
     """For ScheduledJobs: none of the running jobs is expected to end. Absent otherwise."""
     refused: _builtins.bool
     """In state Failed: nothing was started, because the node's software does not suit the data. Absent otherwise."""
     unreserved_in_guest: _builtins.bool
     """For a disk on shared storage: the node that last mounted it is a virtual machine, and had no reservation. Absent otherwise."""
+    escaped: _builtins.bool
+    """For a program: at its last start, it ran where a fence could not kill it. Absent otherwise."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -2331,7 +2330,7 @@ class ResourceStatus(_message.Message):
 
     @_builtins.property
     def promotion(self) -> Global___Promotion:
-        """For a promotable OcfResource. From cluster level 26."""
+        """For a promotable OcfResource."""
 
     def __init__(
         self,
@@ -2358,13 +2357,16 @@ class ResourceStatus(_message.Message):
         jobs_endless: _builtins.bool | None = ...,
         refused: _builtins.bool | None = ...,
         unreserved_in_guest: _builtins.bool | None = ...,
+        escaped: _builtins.bool | None = ...,
         promotion: Global___Promotion | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "_unreserved_in_guest", b"_unreserved_in_guest", "jobs_endless", b"jobs_endless", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "since", b"since", "unreserved_in_guest", b"unreserved_in_guest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_escaped", b"_escaped", "_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "_unreserved_in_guest", b"_unreserved_in_guest", "escaped", b"escaped", "jobs_endless", b"jobs_endless", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "since", b"since", "unreserved_in_guest", b"unreserved_in_guest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "_unreserved_in_guest", b"_unreserved_in_guest", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "jobs_endless", b"jobs_endless", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state", "unreserved_in_guest", b"unreserved_in_guest"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_escaped", b"_escaped", "_jobs_endless", b"_jobs_endless", "_probing", b"_probing", "_progress", b"_progress", "_refused", b"_refused", "_unreserved_in_guest", b"_unreserved_in_guest", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "escaped", b"escaped", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "jobs_endless", b"jobs_endless", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "progress", b"progress", "promotion", b"promotion", "refused", b"refused", "restarts", b"restarts", "running_jobs", b"running_jobs", "servers", b"servers", "since", b"since", "state", b"state", "unreserved_in_guest", b"unreserved_in_guest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__escaped: _TypeAlias = _typing.Literal["escaped"]  # noqa: Y015
+    _WhichOneofArgType__escaped: _TypeAlias = _typing.Literal["_escaped", b"_escaped"]  # noqa: Y015
     _WhichOneofReturnType__jobs_endless: _TypeAlias = _typing.Literal["jobs_endless"]  # noqa: Y015
     _WhichOneofArgType__jobs_endless: _TypeAlias = _typing.Literal["_jobs_endless", b"_jobs_endless"]  # noqa: Y015
     _WhichOneofReturnType__probing: _TypeAlias = _typing.Literal["probing"]  # noqa: Y015
@@ -2375,6 +2377,8 @@ class ResourceStatus(_message.Message):
     _WhichOneofArgType__refused: _TypeAlias = _typing.Literal["_refused", b"_refused"]  # noqa: Y015
     _WhichOneofReturnType__unreserved_in_guest: _TypeAlias = _typing.Literal["unreserved_in_guest"]  # noqa: Y015
     _WhichOneofArgType__unreserved_in_guest: _TypeAlias = _typing.Literal["_unreserved_in_guest", b"_unreserved_in_guest"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__escaped) -> _WhichOneofReturnType__escaped | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__jobs_endless) -> _WhichOneofReturnType__jobs_endless | None: ...
     @_typing.overload
@@ -2603,7 +2607,7 @@ class ApplicationSpec(_message.Message):
 
     @_builtins.property
     def stop(self) -> Global___Script:
-        """Stops the program. If absent, the program gets SIGTERM and is killed after 10 s."""
+        """Stops the program. If absent, the program gets SIGTERM and is killed after 90 s."""
 
     @_builtins.property
     def status(self) -> Global___Script:
@@ -3395,7 +3399,7 @@ class CopyStatus(_message.Message):
 
     @_builtins.property
     def postgresql(self) -> Global___PostgreSQLReplica:
-        """Set for a database, from cluster level 21."""
+        """Set for a database."""
 
     def __init__(
         self,
@@ -3462,7 +3466,7 @@ class PostgreSQLReplica(_message.Message):
     version: _builtins.str
     """The version of the running server, such as 15.8."""
     rebuild_bytes: _builtins.int
-    """The bytes that a running clone or rewind has read or written. From cluster level 32."""
+    """The bytes that a running clone or rewind has read or written."""
     incomplete: _builtins.bool
     """A clone or rewind was interrupted, so the replica cannot start as the primary."""
     @_builtins.property
@@ -4180,7 +4184,7 @@ class OtherCopy(_message.Message):
 
     @_builtins.property
     def verification(self) -> Global___Verification:
-        """Absent unless a verification is unfinished. From cluster level 32."""
+        """Absent unless a verification is unfinished."""
 
     def __init__(
         self,
@@ -7138,7 +7142,7 @@ class ClusterStatus(_message.Message):
     cluster_id: _builtins.str
     timing_version: _builtins.int
     level: _builtins.int
-    """The feature level that every member supports. See docs/reference/levels.md. 0 means 1."""
+    """The feature level that every member supports. See docs/reference/levels.md."""
     home: _builtins.str
     """The primary site, to whose nodes groups move automatically. If empty, it is the first site."""
     history: _builtins.int
@@ -7415,7 +7419,7 @@ class PolicyMode(_message.Message):
 
     @_builtins.property
     def ttl(self) -> _duration_pb2.Duration:
-        """The TTL from which the nodes derive the time of a takeover. If absent, that of node.yaml applies. From cluster level 34."""
+        """The TTL from which the nodes derive the time of a takeover. If absent, that of node.yaml applies."""
 
     def __init__(
         self,
