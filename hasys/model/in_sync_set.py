@@ -302,6 +302,15 @@ def apply_change(
         return _apply_reported_set(record, change, node, assigned)
     if isinstance(change, GiveBack):
         return _apply_give_back(record, change, node)
+    if isinstance(change, Begin) and record.permitted and not record.can_serve(node, change.life):
+        raise Refused(  # That choice has also changed the generation, which would explain nothing.
+            msg(
+                "in_sync_set.other_replica_chosen",
+                "the replica on {node} may be older than the one on {chosen}, which starts instead",
+                node=node,
+                chosen=record.permitted,
+            )
+        )
     if generation != record.generation:
         raise Refused(
             msg(

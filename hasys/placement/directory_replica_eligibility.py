@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from itertools import permutations
 
-from hasys.model.cluster_view import ClusterView, Group, Node
+from hasys.model.cluster_view import ClusterView, DirectoryReplica, Group, Node
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import (
@@ -524,15 +524,19 @@ def _find_outdated_members(group: Group, incarnations: Mapping[str, str]) -> set
     """Return the rebooted members of the in-sync set whose disks may have been reverted, which the record cannot show.
 
     Two members that share no progress counter are compared by their checkpoints. If one has merely lost power during a
-    checkpoint, the other has every synced write too.
+    checkpoint, the other has every synced write too. A snapshot from a resync may have neither, and sorts first.
     """
     reverted = _find_reverted_members(group, incarnations)
     checkpoints = {
         node: checkpoint
         for node in group.record.directories.members.keys() - reverted
-        if incarnations.get(node) and (checkpoint := group.directory_replicas[node].checkpoint)
+        if incarnations.get(node) and (checkpoint := _get_checkpoint(group.directory_replicas[node]))
     }
     return {*reverted, *(node for node, checkpoint in checkpoints.items() if checkpoint < max(checkpoints.values()))}
+
+
+def _get_checkpoint(replica: DirectoryReplica) -> str:
+    return "0" if replica.metadata is not None and replica.metadata.joining else replica.checkpoint
 
 
 def _permit_last_primary(

@@ -1,8 +1,11 @@
 """Tests for the checks of the lifecycle test, with synthetic histories."""
 
+from contextlib import nullcontext
+from types import SimpleNamespace
+
 import pytest
 
-from tests.e2e.randomized.lifecycle.checks import status_error, unexcused
+from tests.e2e.randomized.lifecycle.checks import Violation, check_no_false_divergence, status_error, unexcused
 from tests.e2e.randomized.lifecycle.reports import CLUSTER, downtime_errors, open_alerts, outages
 from tests.e2e.randomized.lifecycle.workloads import Write
 from tests.e2e.randomized.lifecycle.world import AnnouncedLoss
@@ -29,6 +32,19 @@ def test_announced_loss_excuses_only_writes_within_it():
 def test_status_must_agree_with_the_client(phases, is_served, agrees):
     statuses = [{"groups": [{"name": "db", "phase": phase, "reason": ""}]} for phase in phases]
     assert (status_error("db", statuses, is_served) == "") is agrees
+
+
+@pytest.mark.parametrize(
+    ("diverged", "served", "is_false"), [([], {1, 2}, False), (["n1"], {1}, False), (["n1"], {1, 2, 3}, True)]
+)
+def test_diverged_writes_need_a_write_that_has_left_the_service(diverged, served, is_false):
+    workload = SimpleNamespace(
+        name="db", writes=lambda: {1: None, 2: None}, serving_sites=lambda _: ["home"], served=lambda _: served
+    )
+    status = {"groups": [{"name": "db", "divergedWrites": diverged}]}
+    world = SimpleNamespace(split_brains=[], leading_status=lambda: status, workloads=[workload])
+    with pytest.raises(Violation) if is_false else nullcontext():
+        check_no_false_divergence(world)
 
 
 def test_outages_include_those_at_both_ends():

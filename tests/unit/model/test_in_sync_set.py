@@ -227,3 +227,10 @@ def test_late_report_of_writes_outranks_a_permit_after_a_reboot_but_not_a_forced
     assert resolve_divergence(RECORD.permit_out_of_sync_primary("n1", {"n1": "new"}), [wrote_alone]).writer == "n2"
     forced = RECORD.force_primary("n1")
     assert resolve_divergence(forced, [wrote_alone]) is forced
+
+
+def test_refusal_names_the_replica_that_the_leader_has_chosen_instead() -> None:
+    record = CopySet({"n1": "a", "n2": "b"}, "n1", generation=5)
+    chosen = record.permit_out_of_sync_primary("n2", {"n1": "c", "n2": "d"})
+    with pytest.raises(Refused, match=pattern("in_sync_set.other_replica_chosen", node="n1", chosen="n2")):
+        apply_change(chosen, Begin("c", "line"), "n1", 2, record.generation)

@@ -408,6 +408,14 @@ def test_rebooted_replica_with_the_newest_checkpoint_is_permitted(
     assert decide_for(group).groups["shop"].directories.permitted == permitted
 
 
+def test_replica_that_was_reverted_into_its_first_resync_is_not_permitted() -> None:
+    reports = {
+        "n1": DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=IN_SYNC_SET, line="line", joining=True)),
+        "n2": DirectoryReplica(f"{BOOT}.9", ReplicaMetadata(copies=IN_SYNC_SET, line="line"), checkpoint="0a"),
+    }
+    assert decide_for(make_group(reports=reports)).groups["shop"].directories.permitted == "n2"
+
+
 def make_rebooted_group(
     record: CopySet, counts: tuple[int, int], n2_life: str = f"{BOOT}.9", seen=IN_SYNC_SET
 ) -> Group:
