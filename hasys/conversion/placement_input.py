@@ -158,6 +158,11 @@ def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseRepli
             _history_of(status),
             tuple(slot.name for slot in status.postgresql.slots if slot.type == "logical" and not slot.problem),
             _slot_problems_of(status),
+            unlogged_bytes=status.postgresql.unlogged.size_bytes,
+            free_bytes=(
+                status.postgresql.unlogged.free_bytes if status.postgresql.unlogged.HasField("free_bytes") else None
+            ),
+            unlogged_missing=frozenset(status.postgresql.unlogged.missing),
         )
         for node, status in database.status.copies.items()
     }

@@ -247,6 +247,12 @@ class DatabaseReplica:
     """For the primary, its usable logical replication slots."""
     slot_problems: Mapping[str, str] = field(default_factory=dict)
     """Why the node has no usable copy of each slot, or "" if it has one. A slot that it is about to copy is absent."""
+    unlogged_bytes: int = 0
+    """For the primary, the size of its unlogged tables."""
+    free_bytes: int | None = None
+    """For a standby, the space for unlogged tables. None if it is unknown."""
+    unlogged_missing: frozenset[str] = frozenset()
+    """The nodes that the unlogged tables of the stopped primary have not reached, as far as this node knows."""
 
 
 @value_class

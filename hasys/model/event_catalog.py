@@ -264,8 +264,8 @@ _REASONS = (
     ),
     EventReason(
         "MoveTurnedBack", W, "{group} stays on {node}: {cause}",
-        meaning="A switchover was rolled back because a disk could not be released within the stop timeout. The other "
-        "resources had stopped, and are restarted on the same node.",
+        meaning="A switchover was rolled back because a disk could not be released within the stop timeout, or "
+        "because PostgreSQL's unlogged tables could not be copied. The resources are restarted on the same node.",
         advice="Remove the blocker in the message and repeat the move, or run `hasys failover GROUP --force --to "
         "NODE`.",
     ),

@@ -30,6 +30,7 @@ from hasys.placement import (
     rule_enforcement,
     scheduled_operations,
     switchover_stop_supervisor,
+    unlogged_tables,
 )
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, has_stale_reports, phase_of
@@ -60,6 +61,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         _record_phase(builder, name, None)
         _schedule_holder_checks(builder, name)
         return
+    unlogged_tables.turn_back_if_not_copied(builder, name)
     switchover_stop_supervisor.reconcile(builder, name)
     pre_switchover_sync.reconcile(builder, name)
     restored_replicas.reconcile(builder, name)

@@ -20,6 +20,7 @@ from hasys.placement import (
     network_fault_failover,
     promotable_eligibility,
     replicated_data,
+    unlogged_tables,
 )
 from hasys.placement.node_conditions import condition_of, is_manual_only_target
 
@@ -174,9 +175,9 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
     """Return the best eligible node, or None if there is none.
 
     The criteria, most important first, are that the node serves clients (for a farm), has no preflight problem, reaches
-    its gateway, has no failed monitor, has not seen the group fail, has every commit, keeps the replication slots,
-    leaves a node for the groups that yield to this one, is preferred by the monitors, meets the group's preferences,
-    and displaces no other group.
+    its gateway, has no failed monitor, has not seen the group fail, has every commit, keeps the replication slots
+    and the unlogged tables, leaves a node for the groups that yield to this one, is preferred by the monitors, meets the
+    group's preferences, and displaces no other group.
     """
     return min(eligible_nodes(group, view, without=without), key=_ranking(group, view), default=None)
 
@@ -201,6 +202,7 @@ def _ranking(group: Group, view: ClusterView, *, looks_ahead: bool = True) -> Ca
             has_failed,
             database_eligibility.is_asynchronous_standby(node, group),
             any(cause != SLOT_NOT_COPIED for cause in find_slots_at_risk(node, group, view).values()),
+            bool(_explain_unlogged_loss(node, group, view)),
             len(find_stranded_groups(node, group, view)) if looks_ahead else 0,
             not is_preferred,
             fault,
@@ -313,22 +315,31 @@ def find_slots_at_risk(node: str, group: Group, view: ClusterView) -> dict[str, 
 
     Only a group that can keep serving where it is has slots at risk, because the service matters more than a slot.
     """
-    holder = view.nodes.get(group.assignment.node)
-    if holder is None or holder.name == node:
+    if not group.assignment.node or group.phase not in (Phase.RUNNING, Phase.DEGRADED):
         return {}
+    slots = {
+        slot: problem
+        for moved in _list_moved_groups(group, view)
+        for slot, problem in database_eligibility.find_uncopied_slots(node, moved).items()
+    }
+    return slots if slots and _can_stay(node, group, view) else {}
+
+
+def _list_moved_groups(group: Group, view: ClusterView) -> list[Group]:
+    """Return the group and its followers."""
     affected = (view.groups[name] for name in group_rules.affected_groups(group.name, view) if name in view.groups)
     followers = (
         other for other in affected if any(anchor.name == group.name for anchor in group_rules.anchors_of(other, view))
     )
-    slots = {
-        slot: problem
-        for moved in (group, *followers)
-        for slot, problem in database_eligibility.find_uncopied_slots(node, moved).items()
-    }
-    if not slots or group.phase not in (Phase.RUNNING, Phase.DEGRADED) or is_holder_unfit(group, view):
-        return {}
-    must_leave = holder.record.shutdown_boot_id or condition_of(holder, view).is_lost or not holder.seen.agent_alive
-    return {} if must_leave else slots
+    return [group, *followers]
+
+
+def _can_stay(instead_of: str, group: Group, view: ClusterView) -> bool:
+    """Return whether the group is on another node, and neither a fault nor a shutdown forces it to leave."""
+    holder = view.nodes.get(group.assignment.node)
+    if holder is None or holder.name == instead_of or is_holder_unfit(group, view):
+        return False
+    return holder.seen.agent_alive and not (holder.record.shutdown_boot_id or condition_of(holder, view).is_lost)
 
 
 def explain_slot_loss(node: str, group: Group, view: ClusterView) -> str:
@@ -350,7 +361,21 @@ def explain_slot_loss(node: str, group: Group, view: ClusterView) -> str:
 
 def explain_planned_loss(node: str, group: Group, view: ClusterView) -> str:
     """Return what a move to the node would lose that a failover may lose, but no planned move. Each of them asks."""
-    return explain_slot_loss(node, group, view)
+    return explain_slot_loss(node, group, view) or _explain_unlogged_loss(node, group, view)
+
+
+def _explain_unlogged_loss(node: str, group: Group, view: ClusterView) -> str:
+    if not group.replicas and group.name not in view.yielding_groups:  # Most groups, and this runs in every decision.
+        return ""
+    if group.assignment.node and not _can_stay(node, group, view):
+        return ""
+    is_serving = group.phase in (Phase.RUNNING, Phase.DEGRADED)
+    reasons = (
+        unlogged_tables.explain_failed_copy(node, moved)
+        or (unlogged_tables.explain_lack_of_space(node, moved) if is_serving else "")
+        for moved in _list_moved_groups(group, view)
+    )
+    return next(filter(None, reasons), "")
 
 
 def find_planned_move_problem(node: str, group: Group, view: ClusterView) -> str:

@@ -616,7 +616,7 @@ class DivergedWrites(_message.Message):
     node: _builtins.str
     """The node that has acknowledged them, and that keeps them in its quarantine."""
     kind: _builtins.str
-    """ReplicatedDirectory | PostgreSQL"""
+    """ReplicatedDirectory | PostgreSQL | ReplicatedVolume"""
     commits: _builtins.int
     """For a database: the number of commits. 0 if it is unknown."""
     resolved: _builtins.bool
@@ -3379,6 +3379,7 @@ class CopyStatus(_message.Message):
     HISTORY_FIELD_NUMBER: _builtins.int
     POSTGRESQL_FIELD_NUMBER: _builtins.int
     HELD_FOR_QUARANTINE_FIELD_NUMBER: _builtins.int
+    VOLUME_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Stopped | Crashed | Copying | Rewinding | Starting | Following | InStep | Promoting | Primary | Broken"""
@@ -3401,6 +3402,10 @@ class CopyStatus(_message.Message):
     def postgresql(self) -> Global___PostgreSQLReplica:
         """Set for a database."""
 
+    @_builtins.property
+    def volume(self) -> Global___VolumeReplica:
+        """Set for a DRBD volume, from cluster level 36."""
+
     def __init__(
         self,
         *,
@@ -3411,11 +3416,12 @@ class CopyStatus(_message.Message):
         history: Global___DatabaseHistory | None = ...,
         postgresql: Global___PostgreSQLReplica | None = ...,
         held_for_quarantine: _builtins.bool = ...,
+        volume: Global___VolumeReplica | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "history", b"history", "postgresql", b"postgresql", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "history", b"history", "postgresql", b"postgresql", "since", b"since", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "held_for_quarantine", b"held_for_quarantine", "history", b"history", "message", b"message", "postgresql", b"postgresql", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "held_for_quarantine", b"held_for_quarantine", "history", b"history", "message", b"message", "postgresql", b"postgresql", "since", b"since", "state", b"state", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3460,6 +3466,7 @@ class PostgreSQLReplica(_message.Message):
     REBUILD_BYTES_FIELD_NUMBER: _builtins.int
     INCOMPLETE_FIELD_NUMBER: _builtins.int
     WAL_FIELD_NUMBER: _builtins.int
+    UNLOGGED_FIELD_NUMBER: _builtins.int
     timeline: _builtins.int
     position: _builtins.int
     """The byte position up to which the WAL is on disk."""
@@ -3493,6 +3500,10 @@ class PostgreSQLReplica(_message.Message):
     def wal(self) -> Global___PostgreSQLWal:
         """The WAL in the files of a server that has not streamed since it was stopped. From cluster level 36."""
 
+    @_builtins.property
+    def unlogged(self) -> Global___PostgreSQLUnlogged:
+        """Set if the database has unlogged tables. From cluster level 36."""
+
     def __init__(
         self,
         *,
@@ -3508,14 +3519,77 @@ class PostgreSQLReplica(_message.Message):
         rebuild_bytes: _builtins.int = ...,
         incomplete: _builtins.bool = ...,
         wal: Global___PostgreSQLWal | None = ...,
+        unlogged: Global___PostgreSQLUnlogged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "restore", b"restore", "wal", b"wal"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "restore", b"restore", "unlogged", b"unlogged", "wal", b"wal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "incomplete", b"incomplete", "position", b"position", "rebuild_bytes", b"rebuild_bytes", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version", "wal", b"wal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "incomplete", b"incomplete", "position", b"position", "rebuild_bytes", b"rebuild_bytes", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "unlogged", b"unlogged", "version", b"version", "wal", b"wal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PostgreSQLReplica: _TypeAlias = PostgreSQLReplica  # noqa: Y015
+
+@_typing.final
+class PostgreSQLUnlogged(_message.Message):
+    """Tells the leader whether a planned move can take the unlogged tables along."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    FREE_BYTES_FIELD_NUMBER: _builtins.int
+    MISSING_FIELD_NUMBER: _builtins.int
+    size_bytes: _builtins.int
+    """For the primary: the size of their files, rounded."""
+    free_bytes: _builtins.int
+    """For a standby: the space for them, rounded."""
+    @_builtins.property
+    def missing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes on which sending or installing them has failed since the primary stopped."""
+
+    def __init__(
+        self,
+        *,
+        size_bytes: _builtins.int = ...,
+        free_bytes: _builtins.int | None = ...,
+        missing: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_free_bytes", b"_free_bytes", "free_bytes", b"free_bytes"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_free_bytes", b"_free_bytes", "free_bytes", b"free_bytes", "missing", b"missing", "size_bytes", b"size_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__free_bytes: _TypeAlias = _typing.Literal["free_bytes"]  # noqa: Y015
+    _WhichOneofArgType__free_bytes: _TypeAlias = _typing.Literal["_free_bytes", b"_free_bytes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__free_bytes) -> _WhichOneofReturnType__free_bytes | None: ...
+
+Global___PostgreSQLUnlogged: _TypeAlias = PostgreSQLUnlogged  # noqa: Y015
+
+@_typing.final
+class VolumeReplica(_message.Message):
+    """Describes one node's replica of a DRBD volume."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    UNSAFE_SETTINGS_FIELD_NUMBER: _builtins.int
+    PULSE_FIELD_NUMBER: _builtins.int
+    pulse: _builtins.int
+    """A counter that the node raises on its disk before it reports it. A lower one on that disk shows a snapshot."""
+    @_builtins.property
+    def unsafe_settings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The settings that this node's DRBD needs so that it loses no writes."""
+
+    def __init__(
+        self,
+        *,
+        unsafe_settings: _abc.Iterable[_builtins.str] | None = ...,
+        pulse: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["pulse", b"pulse", "unsafe_settings", b"unsafe_settings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VolumeReplica: _TypeAlias = VolumeReplica  # noqa: Y015
 
 @_typing.final
 class PostgreSQLWal(_message.Message):

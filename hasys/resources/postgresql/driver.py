@@ -25,6 +25,8 @@ from hasys.resources.postgresql.configuration import actions
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.replica import STOP_TIMEOUT_SECONDS, PostgresReplica
 from hasys.resources.postgresql.server import RECOVERY_STALL_SECONDS
+from hasys.resources.postgresql.unlogged_table_transfer import TURN_BACK_SECONDS
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 FULL_DISK_RETRY_SECONDS = 3.0
@@ -47,6 +49,8 @@ class ReplicaHandle(Protocol):
     def peers(self) -> Sequence[Peer]: ...
 
     def successors(self) -> Sequence[Peer]: ...
+
+    def is_status_stored(self) -> bool: ...
 
     async def get_replica(self) -> PostgresReplica: ...
 
@@ -202,8 +206,12 @@ class PostgreSQLDriver(Driver):
         if not force and (successors := self._handle.successors()):
             with suppress(PermanentError):  # The instance cannot be opened, so it has not been running either.
                 replica = await self._handle.get_replica()
-                for failure in await replica.send_unlogged_tables(successors, self._report_stop_progress):
+                failures = await replica.send_unlogged_tables(successors, self._report_stop_progress)
+                for failure in failures:
                     self.context.record_event("StopFailed", failure)
+                async for _ in Attempts(TURN_BACK_SECONDS):  # The leader must know before the successor starts.
+                    if not failures or self._handle.is_status_stored():
+                        break
         self._paths.delete_record()
 
     def _report_stop_progress(self, message: str) -> None:

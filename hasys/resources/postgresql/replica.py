@@ -174,6 +174,7 @@ class PostgresReplica:
             partial(report_replication_metrics, self._context),
             partial(monitor_configuration, self._context, get_primary),
             partial(unlogged_table_transfer.remove_outdated_files, self._context),
+            partial(unlogged_table_transfer.report_sizes, self._context, is_primary=False),
             partial(self.restorer.discard_unused_data, store),
             partial(self.drill_restorer.remove_leftovers),
         ]
@@ -228,7 +229,9 @@ class PostgresReplica:
         ``may_kill`` returns True. While ``is_adopting`` returns True, a primary must be running already.
         """
         context, self.has_failed_on_full_disk = self._context, False
+        unlogged_table_transfer.report_missing(context, [])
         side_tasks = [
+            partial(unlogged_table_transfer.report_sizes, context, is_primary=True),
             partial(manage_backups, context, peers),
             partial(report_replication_metrics, context, peers),
             partial(monitor_configuration, context),

@@ -6,8 +6,9 @@ Their files are valid on any replica whose WAL ends with the shutdown checkpoint
    existing login, and a standby can only write a file with ``COPY``, so each chunk becomes a file of its own.
 2. Before its promotion, a standby at that checkpoint unpacks the chunks, hides the init forks as after a clean
    restart, and leaves a receipt (:func:`install_unlogged_tables`).
-3. The former primary quarantines its files, unless the new primary has that receipt
-   (:func:`quarantine_unless_received`).
+3. Either side reports a failure, and the leader returns the group (:mod:`hasys.placement.unlogged_tables`).
+4. If the move continues, the former primary quarantines its files, unless the new primary has that
+   receipt (:func:`quarantine_unless_received`).
 """
 
 import base64
@@ -15,6 +16,7 @@ import json
 import logging
 import os
 import re
+import shutil
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -33,6 +35,7 @@ from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.util import async_commands, commands
 from hasys.util.files import read_regular, sync_directory
+from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
@@ -42,6 +45,10 @@ CHUNK_TIMEOUT_SECONDS = 120.0
 STOP_TIMEOUT_SECONDS = 60.0
 CLEANUP_SECONDS = 30.0
 """The interval at which a standby looks for the chunks of a move that did not happen."""
+MEASURE_SECONDS = 15.0
+"""The interval at which the size of the tables or the space for them is reported."""
+TURN_BACK_SECONDS = 5.0
+"""The time that the leader gets to learn of a failed copy, before the move continues."""
 _PREFIX = "global/pgsql_tmp.hasys-unlogged"
 """Base backups, pg_rewind and pg_checksums skip files whose name begins with pgsql_tmp."""
 _STAGED_NAME = re.compile(r"[^.]+\.[^.]+\.(\d+)\.(\d+)\.(\w+)")
@@ -74,16 +81,59 @@ class _Shutdown(NamedTuple):
         return f"{_PREFIX}.{self.timeline}.{self.checkpoint}.{part}"
 
 
+# ---------------------------------------------------------------- reports
+async def report_sizes(context: ReplicaContext, *, is_primary: bool) -> None:
+    """Keep reporting what the leader needs to refuse a move in advance. The last report outlasts the role."""
+    while True:
+        if is_primary or context.status.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC):
+            with suppress(OSError):  # A table was dropped meanwhile, or the role reports a faulty disk.
+                sizes = await context.cluster.threads.run(_measure, context.cluster, is_primary)
+                context.details.set("unlogged", pb.PostgreSQLReplica(unlogged=sizes))
+        await anyio.sleep(MEASURE_SECONDS)
+
+
+def _measure(cluster: PostgresCluster, is_primary: bool) -> pb.PostgreSQLUnlogged | None:
+    def rounded(size: int) -> int:  # Each change is a write to the store.
+        return int(float(f"{size:.2g}"))
+
+    if is_primary:
+        size = sum(file.stat().st_size for file in preservation.list_unlogged_files(cluster))
+        return pb.PostgreSQLUnlogged(size_bytes=rounded(size)) if size else None
+    if not (directories := {fork.parent for fork in preservation.list_init_forks(cluster)}):
+        return None
+    free = min(shutil.disk_usage(directory).free for directory in (cluster.data, *directories))
+    return pb.PostgreSQLUnlogged(free_bytes=rounded(free))
+
+
+def report_missing(context: ReplicaContext, nodes: Sequence[str]) -> None:
+    """Tell the leader which nodes the tables have not reached."""
+    missing = pb.PostgreSQLUnlogged(missing=nodes) if nodes else None
+    context.details.set("unlogged missing", pb.PostgreSQLReplica(unlogged=missing))
+
+
+async def _offer_to_turn_back(context: ReplicaContext) -> None:
+    """Delay the promotion of a replica that lacks the tables. If the group can return, the leader cancels it."""
+    report_missing(context, [context.node])
+    try:
+        await anyio.sleep(TURN_BACK_SECONDS)
+    finally:
+        report_missing(context, [])
+
+
 # ---------------------------------------------------------------- the former primary
 async def send(context: ReplicaContext, peers: Sequence[Peer], on_progress: Callable[[str], None]) -> list[str]:
     """Send the unlogged relations of a stopped primary to the standbys on ``peers``, and describe each failure."""
-    cluster, failures = context.cluster, []
+    cluster, failures, missing = context.cluster, [], list[str]()
     for peer in peers:
         try:
             if (found := await cluster.threads.run(_find_contents, cluster)) is None:
                 break
+            sizes = await cluster.threads.run(_measure, cluster, True)  # The tables may be newer than the last report.
+            context.details.set("unlogged", pb.PostgreSQLReplica(unlogged=sizes))
             await _send_files(context, peer, *found, on_progress)
         except (OSError, commands.CommandError) as error:
+            missing.append(peer.name)
+            report_missing(context, missing)
             failures.append(
                 msg(
                     "postgresql.unlogged_copy_failed",
@@ -197,6 +247,8 @@ async def install_unlogged_tables(context: ReplicaContext) -> bool:
     replayed = await context.server.session.query_value("select (pg_last_wal_replay_lsn() - '0/0')::bigint")
     if shutdown is None or not 0 < replayed - shutdown.checkpoint <= _MAX_CHECKPOINT_BYTES:
         await cluster.threads.run(remove_chunks, cluster)  # They may have filled the disk.
+        if shutdown is not None and replayed <= shutdown.checkpoint:  # The end of the WAL did not arrive.
+            await _offer_to_turn_back(context)
         return False
     # A running server may still have to sync an init fork, and panics if that has been renamed.
     await context.server.stop(STOP_TIMEOUT_SECONDS)
@@ -214,10 +266,11 @@ async def install_unlogged_tables(context: ReplicaContext) -> bool:
             )
             await cluster.threads.run(_unpack, cluster, shutdown, number, allowed)
         await cluster.threads.run(_finish_installation, cluster, shutdown)
-    except (OSError, ValueError, zlib.error) as error:  # The database is more important, and the sender keeps them.
+    except (OSError, ValueError, zlib.error) as error:  # The sender keeps them.
         log.warning("%s: cannot install the unlogged tables: %s", cluster.name, error)
         await cluster.threads.run(_begin_installation, cluster, shutdown)
         await cluster.threads.run(remove_chunks, cluster)
+        await _offer_to_turn_back(context)
     return True
 
 

@@ -271,6 +271,10 @@ class ManagedReplica(ReplicaRecordClient):
             or [peer for peer in peers if peer.name in self.record.standby_set.names]
         )
 
+    def is_status_stored(self) -> bool:
+        """Return whether the store has accepted the last report about this replica."""
+        return self._context.reporter.get_unsent_replica_status(self.ref) is None
+
     def _primary_to_follow(self) -> Peer | None:
         """Return the peer to follow, or None if there has been no primary yet or this node was the last one."""
         peer = self._get_peer(self.record.primary)
@@ -559,6 +563,7 @@ class ManagedReplica(ReplicaRecordClient):
             status.postgresql.CopyFrom(self._replica.details.merged())
             if self._context.cache.level < cluster_level.REPLICA_COMPARISON:
                 status.postgresql.ClearField("wal")
+                status.postgresql.ClearField("unlogged")
         previous, self._last_report = self._last_report, status
         since = previous.since if (previous.state, previous.message) == (status.state, status.message) else None
         self._context.reporter.set_replica_status(self.ref, status, since)

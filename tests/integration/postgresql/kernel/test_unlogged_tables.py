@@ -75,6 +75,7 @@ async def test_tables_that_do_not_arrive_are_quarantined(fault: str) -> None:
             chunk.symlink_to("/dev/full")
             [failure] = await old.replica.send_unlogged_tables(old.peers(), lambda message: None)
             assert has_message(failure, "postgresql.unlogged_copy_failed", node=new.name)
+            assert old.replica.details.merged().unlogged.missing == [new.name]
         elif fault == "damaged":
             shutil.copyfile(new.data / "PG_VERSION", chunk)
         else:
@@ -86,3 +87,29 @@ async def test_tables_that_do_not_arrive_are_quarantined(fault: str) -> None:
         assert await new.query_value(DIGEST) == "0"
         assert quarantined_bytes(old) >= size
         assert not list(new.data.glob("global/pgsql_tmp*"))
+
+
+async def test_former_primary_still_has_the_tables_that_its_successor_could_not_install(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(unlogged_table_transfer, "MEASURE_SECONDS", 0.1)
+    async with create_environment(2) as env:
+        await env.settle()
+        old, new = env.primary, env.sync_standby
+        async with old.connect() as client:
+            await client.execute(CREATE)
+        digest, size = await old.query_value(DIGEST), await old.query_value("select pg_relation_size('carts')")
+        await env.wait_until(lambda: old.replica.details.merged().unlogged.size_bytes > size)
+        await env.wait_until(lambda: new.replica.details.merged().unlogged.free_bytes > size)
+        await stop_and_send(env)
+        [chunk] = new.data.glob("global/pgsql_tmp*.0")
+        shutil.copyfile(new.data / "PG_VERSION", chunk)
+        await old.start_standby()
+        await new.start_primary()
+        await env.wait_until(lambda: new.replica.details.merged().unlogged.missing == [new.name])
+        await new.stop()
+        assert not new.replica.details.merged().unlogged.missing
+        await env.promote(old)
+        await new.start_standby()
+        await env.wait_for_sync_standby(old, new)
+        assert await old.query_value(DIGEST) == digest
