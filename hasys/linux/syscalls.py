@@ -1,5 +1,6 @@
 """Linux system calls that are missing from a Python built against older system headers, as conda's is."""
 
+import errno
 import os
 import signal
 from collections.abc import Mapping, Sequence
@@ -41,9 +42,18 @@ def memfd_create(name: str) -> int:
 
 
 def copy_range(source_fd: int, target_fd: int, count: int, offset: int) -> int:
-    """Copy up to ``count`` bytes to the same offset of another file within the kernel, and return their number."""
-    if hasattr(os, "copy_file_range"):
-        return os.copy_file_range(source_fd, target_fd, count, offset, offset)
+    """Copy up to ``count`` bytes to the same offset of another file within the kernel, and return their number.
+
+    XFS and Btrfs share the blocks instead of copying them.
+    """
+    import ctypes
+
+    source, target = (ctypes.byref(ctypes.c_int64(offset)) for _ in range(2))
+    try:
+        return call_libc("copy_file_range", source_fd, source, target_fd, target, min(count, 1 << 30), 0)
+    except OSError as error:
+        if error.errno not in (errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL):
+            raise
     os.lseek(target_fd, offset, os.SEEK_SET)
     return os.sendfile(target_fd, source_fd, offset, count)
 

@@ -52,6 +52,8 @@ def copy(prefix: Path, root: Path) -> str:
         if path.is_file():  # Debian forbids executable libraries, and some modules' shebang lines name another Python.
             path.chmod(0o644)
     subprocess.run(["eu-strip", str(home / "bin/python")], check=True)
+    (home / "share").mkdir()
+    (home / "share/zoneinfo").symlink_to("/usr/share/zoneinfo")  # The distribution keeps the time zones up to date.
     shutil.copytree(prefix / "licenses", root / tree.DOC_DIR / "licenses")
     return "".join(f"{record['name']} {record['version']}: {record['license']}\n" for record in _read_records(prefix))
 

@@ -74,3 +74,12 @@ def test_spawned_process_is_session_leader() -> None:
     code = "import os, sys; sys.exit(os.getsid(0) != os.getpid() or sys.argv[1:] != ['-a', '--', 'b'])"
     pid = syscalls.spawn(sys.executable, [sys.executable, "-c", code, "-a", "--", "b"], os.environ)
     assert os.waitpid(pid, 0) == (pid, 0)
+
+
+@pytest.mark.parametrize("is_same_file_system", [True, False])
+def test_range_is_copied_to_the_same_offset(tmp_path: Path, is_same_file_system: bool) -> None:
+    (tmp_path / "source").write_bytes(b"0123456789")
+    destination = tmp_path / "target" if is_same_file_system else syscalls.memfd_create("target")
+    with open(tmp_path / "source", "rb") as source, open(destination, "w+b") as target:
+        assert syscalls.copy_range(source.fileno(), target.fileno(), 1 << 40, 6) == 4
+        assert os.pread(target.fileno(), 20, 0) == bytes(6) + b"6789"
