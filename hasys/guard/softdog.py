@@ -7,6 +7,8 @@ softdog is exact, and the other device remains for a kernel that no longer runs 
 from pathlib import Path
 
 from hasys.linux.procfs import read_value
+from hasys.util.files import path_exists
+from hasys.util.installation import is_rolled_back
 
 INTEL_TCO = "iTCO_wdt"
 """The identity of a watchdog that resets only at its second expiry. A hypervisor can disable that reset invisibly."""
@@ -23,3 +25,8 @@ def find_device() -> Path | None:
     """Return the device of softdog, or None if its module is not loaded."""
     names = (entry.name for entry in CLASS_DIR.glob("watchdog*") if is_softdog(read_value(entry / "identity")))
     return next((DEVICE_DIR / name for name in names), None)
+
+
+def is_known_to_next_guard() -> bool:
+    """Return whether this module is still installed. An older guard would inherit softdog and never pet it."""
+    return path_exists(Path(__file__)) and not is_rolled_back()

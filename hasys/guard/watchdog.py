@@ -304,7 +304,7 @@ class WatchdogManager:
         """Disarm the watchdog at a graceful shutdown if nothing is held. Return a message to log, or ""."""
         is_stoppable, timeout = all(armed.stoppable for armed in self._armed_devices), self.timeout
         is_held = self._callbacks.is_holding() or self._callbacks.is_fencing()
-        if not is_held:
+        if not (is_held and softdog.is_known_to_next_guard()):
             self._disarm_softdog()
         device, self._device = self._device, None
         if device is None:
