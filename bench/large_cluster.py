@@ -206,7 +206,7 @@ async def apply_timing(client: Client) -> None:
 
 
 async def add_nodes(client: Client, cluster: LoopbackCluster, count: int) -> list[str]:
-    """Add ``count`` observers in the same way as ``hasys member add``, and return their names."""
+    """Add ``count`` observers in the same way as ``hasys node add``, and return their names."""
     first, ca = (
         load(cluster.directory / VOTER_NAMES[0] / "node.yaml"),
         CertificateAuthority.load(cluster.directory / "ca"),

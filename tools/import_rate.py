@@ -49,7 +49,7 @@ class Measurement:
 
 
 def translate(product: str, path: Path, include_inactive: bool) -> ImportResult:
-    """Translate a file. Raise ``Refused`` where ``hasys import`` fails."""
+    """Translate a file. Raise ``Refused`` where ``hasys config import`` fails."""
     if product == "safekit" and sources.is_archive(path):
         return safekit.translate_module(sources.read_archive(path), safekit.ImportOptions(NODES))
     text = decode(str(path), path.read_bytes())

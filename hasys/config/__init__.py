@@ -174,7 +174,7 @@ class EtcdConfig:
 
 
 CONFIG_VARIABLE = "HASYS_NODE_CONFIG"
-"""The environment variable in which an agent passes the path of its node.yaml to the commands of ``hasys run``."""
+"""The variable in which an agent passes the path of its node.yaml to the commands of ``hasys node exec``."""
 
 
 @value_class

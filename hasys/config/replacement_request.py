@@ -1,4 +1,4 @@
-"""The request by which ``hasys member replace`` tells the survivor of a two-node cluster about its new peer.
+"""The request by which ``hasys node replace`` tells the survivor of a two-node cluster about its new peer.
 
 The survivor has no leader until that peer has joined, so its processes cannot learn this from the cluster state.
 """

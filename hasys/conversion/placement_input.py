@@ -37,7 +37,7 @@ from hasys.model.scheduled_jobs import MAX_REPORTED_RUNS, is_job_name
 from hasys.v1 import objects_pb2 as pb
 
 RUN_TIMEOUT_SECONDS = 60.0
-"""Default timeout of a command that ``hasys run`` starts."""
+"""Default timeout of a command that ``hasys node exec`` starts."""
 MAX_COMMAND_CHARS = 200
 """Maximum length of a command line in the event history."""
 MAX_LAG_SECONDS = 90

@@ -64,7 +64,7 @@ class Play:
     """One run of a module's test, on a cluster that has not been started yet."""
 
     def __init__(self, cluster: Cluster, module: Module, source: str, trial: ModuleTest) -> None:
-        """Prepare the run. ``source`` is the module argument for ``hasys module install``."""
+        """Prepare the run. ``source`` is the module argument for ``hasys protect --module``."""
         self.cluster = cluster
         self.group = module.name
         self._source, self._test = source, trial
@@ -104,7 +104,7 @@ class Play:
             raise LabError(f"server: {e}\n{machine.tail()}") from None
 
     def install(self, *options: str) -> str:
-        """Run ``hasys module install`` on the first server and return its output. Raises :class:`LabError`."""
+        """Run ``hasys protect --module`` on the first server and return its output. Raises :class:`LabError`."""
         settings = [argument for name, value in self.answers.items() for argument in ("--set", f"{name}={value}")]
         command = self.cluster.command("protect", "--module", self._source, "--group", self.group, *settings, *options)
         first = self.cluster.machine(self.cluster.nodes[0])

@@ -1,4 +1,4 @@
-"""The requests and replies with which ``hasys rolling`` runs a command on a member (see :mod:`hasys.node.jobs`)."""
+"""The messages with which ``hasys cluster patch`` runs a command on a member (see :mod:`hasys.node.jobs`)."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

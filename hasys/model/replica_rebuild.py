@@ -1,4 +1,4 @@
-"""The request and the messages of ``hasys replica rebuild``, which the CLI, the agent and the status share."""
+"""The request and the messages of ``hasys data rebuild``, which the CLI, the agent and the status share."""
 
 from dataclasses import dataclass
 

@@ -1,4 +1,4 @@
-"""Run a command of ``hasys rolling`` on this machine, in a transient systemd unit.
+"""Run a command of ``hasys cluster patch`` on this machine, in a transient systemd unit.
 
 A command that the agent runs is killed by a timeout or a fence, and its result is lost when a package upgrade restarts
 the agent. A job is independent of all hasys processes, so dpkg is never interrupted. Its directory survives a reboot,

@@ -1,8 +1,8 @@
 """The process that runs the command of one task and records its result.
 
 The store calls ``launch``, which starts ``run`` independently of all hasys processes, because a command such as
-``hasys restore`` stops them. The arguments of both are the task's directory, the client settings and node.yaml. Their
-standard input has the task's secrets.
+``hasys cluster restore`` stops them. The arguments of both are the task's directory, the client settings and node.yaml.
+Their standard input has the task's secrets.
 """
 
 import os

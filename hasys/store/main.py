@@ -296,7 +296,7 @@ class Store:
         self._exit_for_takeover()
 
     async def _raise_if_takeover_scheduled(self) -> None:
-        """Raise ``TakeOverAsSite`` if ``hasys site recover`` has died before it could restart this store.
+        """Raise ``TakeOverAsSite`` if ``hasys cluster site recover`` has died before it could restart this store.
 
         Otherwise the site would take over at some later restart, with an outdated state. For the same reason, withdraw
         the fallback on an archived log once there is a new one.

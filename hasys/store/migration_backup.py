@@ -29,7 +29,7 @@ MAX_AGE_SECONDS = 3600.0
 
 
 def build_backup(config: NodeConfig, held_by: str, term: int, generation: int, state: store_pb2.Snapshot) -> Backup:
-    """Wrap the state of a store that is frozen for migration in the backup format that ``hasys restore`` reads."""
+    """Wrap the state of a store that is frozen for migration in the format that ``hasys cluster restore`` reads."""
     data = state.SerializeToString(deterministic=True)
     header = BackupHeader(
         cluster=config.cluster, cluster_id=config.cluster_id, time=now(), size=len(data), term=term, number=generation,

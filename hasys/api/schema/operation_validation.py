@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from hasys.api.schema.resource_claims import StateReader
 
 MAX_COMMAND_BYTES = 8 * 1024
-"""The size limit of a command of ``hasys run``, which is stored in the history."""
+"""The size limit of a command of ``hasys node exec``, which is stored in the history."""
 _REQUIRED_FIELDS: Mapping[int, tuple[str, ...]] = {
     pb.OperationSpec.Switchover: ("group",),
     pb.OperationSpec.Failover: ("group", "node"),
@@ -48,7 +48,7 @@ _PROCESSES = ("store", "guard", "agent")
 
 
 def drilled_groups(spec: pb.OperationSpec) -> tuple[str, ...]:
-    """Return the groups named by a ``hasys drill`` command, which the agent runs itself, or () for other commands."""
+    """Return the groups named by the step ``hasys drill``, which the agent runs itself, or () for other commands."""
     if spec.type != pb.OperationSpec.Run or spec.user:
         return ()
     steps = group_steps.drill, group_steps.inspect_in_drill, group_steps.cancel_drill

@@ -343,7 +343,7 @@ def _group_node_names(group: str, machine: ClusterStateMachine) -> set[str]:
 
 
 def _record_run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine) -> tuple[str, pb.Object | None]:
-    """Return either why a result of ``hasys run`` is refused, or the operation with the result added.
+    """Return either why a result of ``hasys node exec`` is refused, or the operation with the result added.
 
     The controllers then finish the operation.
     """

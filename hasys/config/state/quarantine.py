@@ -2,7 +2,7 @@
 
 Each node keeps an index with one JSON record per entry. The data itself stays on the file system it came from whenever
 possible, so that quarantining it is a rename. hasys never deletes a complete entry by itself; an administrator does so
-with ``hasys quarantine delete``. The agent raises one ``DataQuarantined`` event for each new entry.
+with ``hasys data quarantine delete``. The agent raises one ``DataQuarantined`` event for each new entry.
 
 Every function blocks on disk I/O. Call it from a worker thread in asynchronous code.
 """

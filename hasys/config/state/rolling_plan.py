@@ -1,4 +1,4 @@
-"""The saved progress of ``hasys rolling``. The command writes it, and the API of the same machine reports it."""
+"""The saved progress of ``hasys cluster patch``. The command writes it, and the API of the same machine reports it."""
 
 import os
 from collections.abc import Iterator

@@ -65,7 +65,7 @@ class ReplicaMarker:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaLag:
-    """Records on the node's own disk how far a replica lags. ``hasys site recover`` uses it to report the data loss.
+    """Records on the node's disk how far a replica lags. ``hasys cluster site recover`` reports that as the data loss.
 
     The field names are stored in the file.
     """

@@ -284,8 +284,8 @@ def _drop_stops_if_running_elsewhere(
 ) -> list[pb.Event]:
     """Drop the events that stop a group in one cluster generation while it runs in another.
 
-    After a mistaken ``hasys site recover``, each site records events in its own cluster generation, and the manager may
-    receive both. The epoch of an event identifies its generation.
+    After a mistaken ``hasys cluster site recover``, each site records events in its own cluster generation, and the
+    manager may receive both. The epoch of an event identifies its generation.
 
     The events are sorted by time. ``current_epoch`` is the group's current epoch, or 0 if that is unknown.
     """

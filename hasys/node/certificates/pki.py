@@ -1,7 +1,7 @@
 """The cluster's own certificate authority (CA).
 
-Commands such as ``hasys init`` and ``hasys cert`` use this module. The node's long-running processes only read the
-resulting files.
+Commands such as ``hasys init`` and ``hasys cluster cert`` use this module. The node's long-running processes only read
+the resulting files.
 
 A subject has O = ``hasys:<cluster id>``, OU = ``node``, ``admin``, ``person`` or ``manager``, and CN = the name. A node
 certificate also lists the node's name and all its addresses, so that a client can verify which server it reached. All

@@ -1,7 +1,7 @@
 """The list of join invitations, stored as ``invitations.json`` in the cluster directory of the inviting machine.
 
-The file is the source of truth: ``hasys invite`` writes it, and the join server reads it for each client. A lock on a
-hidden file next to it shows whether a join server is running.
+The file is the source of truth: ``hasys node invite`` writes it, and the join server reads it for each client. A lock
+on a hidden file next to it shows whether a join server is running.
 """
 
 import json

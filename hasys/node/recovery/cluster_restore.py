@@ -1,4 +1,4 @@
-"""The steps of ``hasys restore`` on one machine: put back its keys, replace its log, and restart its member.
+"""The steps of ``hasys cluster restore`` on one machine: put back its keys, replace its log, and restart its member.
 
 One member restores the backup and leads alone. Every other member then gives up its own log and copies the restored
 one. Each step can be repeated after an interruption.

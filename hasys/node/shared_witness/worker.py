@@ -105,7 +105,7 @@ class StoreThread(threading.Thread):
 
     def _prepare(self, config: NodeConfig, cleanup: ExitStack) -> None:
         """Take the member's locks, open its log file and check its data."""
-        for role in ("supervisor", "store"):  # With the first lock, 'hasys logs' reads the log file.
+        for role in ("supervisor", "store"):  # With the first lock, 'hasys node logs' reads the log file.
             lock = RoleLock(config.run_dir, role)
             lock.acquire()
             cleanup.callback(lock.release)

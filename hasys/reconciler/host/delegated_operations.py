@@ -1,4 +1,4 @@
-"""Execute the operations that the leader delegates to this node, such as ``hasys run`` and fence agents.
+"""Execute the operations that the leader delegates to this node, such as ``hasys node exec`` and fence agents.
 
 Each operation runs at most once, with limits on its duration and output. Operations are independent of groups and
 leases. A command runs on the administrator's own authority, and the event history records who requested it.

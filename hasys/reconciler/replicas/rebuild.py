@@ -1,4 +1,4 @@
-"""Pass a request of ``hasys replica rebuild`` to the replicas on this node."""
+"""Pass a request of ``hasys data rebuild`` to the replicas on this node."""
 
 import anyio
 

@@ -4,7 +4,7 @@ Both transitions are performed by the next start of the store, before the log is
 recorded in one file, and is repeated from the beginning after a crash. The old log is archived under other names next
 to the new one.
 
-A new generation starts when an administrator makes a site take over (``hasys site recover``). It is based on the whole
+A generation starts when an administrator has a site take over (``hasys cluster site recover``). It builds on the whole
 log that was replicated to that site, and the members of that site become the voters. Terms, log indexes and epochs jump
 ahead as they do after a restore.
 """

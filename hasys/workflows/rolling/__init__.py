@@ -1,1 +1,1 @@
-"""``hasys rolling``: run a command on every member in turn, without interrupting the groups more than necessary."""
+"""``hasys cluster patch``: run a command on every member in turn, and interrupt the groups as little as possible."""

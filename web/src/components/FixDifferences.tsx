@@ -11,7 +11,7 @@ interface FixDifferencesProps {
   onClose: () => void
 }
 
-/** Render the dialog that previews and runs `hasys diff --fix`. */
+/** Render the dialog that previews and runs `hasys doctor diff --fix`. */
 export default function FixDifferences({ cluster, group, active, onClose }: FixDifferencesProps) {
   const { t } = useI18n()
   const title = t('differences.fixTitle', { group })

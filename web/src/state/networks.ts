@@ -1,4 +1,4 @@
-// Pure functions for the heartbeat state of each network between each pair of nodes. `hasys networks`
+// Pure functions for the heartbeat state of each network between each pair of nodes. `hasys doctor networks`
 // (hasys/cli/commands/networks.py) reports the same.
 import type { Timestamp } from '@bufbuild/protobuf/wkt'
 import type { NodeView } from '../generated/hasys/v1/api_pb'

@@ -8,7 +8,7 @@ import type { Cluster } from './snapshot'
 
 type Members = Pick<Cluster, 'nodes' | 'view'>
 
-/** The time without contact after which `hasys site recover` needs no statement that the other sites are off. */
+/** The time without contact after which `hasys cluster site recover` needs no statement that the other sites are off. */
 const TAKEOVER_WAIT_MS = 600_000
 /** An operator should wait for a pending start that is nearer than this. */
 const IMMINENT_START_MS = 60_000

@@ -51,7 +51,7 @@ export function isInSync(group: GroupView, node: string): boolean {
   )
 }
 
-/** Return the nodes in the order in which `hasys rolling` patches them: Standbys, witnesses, then Actives. */
+/** Return the nodes in the order in which `hasys cluster patch` patches them: Standbys, witnesses, then Actives. */
 export function sortForPatching(cluster: Cluster): NodeView[] {
   const groups = getGroupViews(cluster).filter((group) => !group.seats.length)
   const countActive = (node: NodeView) => groups.filter((group) => group.active === node.name).length

@@ -1,5 +1,5 @@
 // Tasks, which are hasys commands that a node runs as root. An administrator's task starts at once, and any other
-// user's task waits for `hasys approve`.
+// user's task waits for `hasys manager approve`.
 import { useQueryClient } from '@tanstack/react-query'
 import { useMemo } from 'react'
 import { ApiError, rpc } from '../api/client'

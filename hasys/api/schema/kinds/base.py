@@ -77,7 +77,7 @@ class RestartRole(Enum):
 
 
 class Column(NamedTuple):
-    """A column of ``hasys get``: its heading, the function that formats a cell, and whether it needs ``-o wide``."""
+    """A column of ``hasys config get``: its heading, the formatter of a cell, and whether it needs ``-o wide``."""
 
     heading: str
     format_cell: Callable[[Any], str]
@@ -214,6 +214,6 @@ class ResourceKind[ResourceT: Resource](Kind):
     """Return the resource's own settings for drills, if it has any."""
 
     columns: tuple[Column, ...] = ()
-    """The columns of ``hasys get`` between the name and the node."""
+    """The columns of ``hasys config get`` between the name and the node."""
     status_columns: tuple[Column, ...] = ()
-    """The columns of ``hasys get`` after the state."""
+    """The columns of ``hasys config get`` after the state."""

@@ -42,7 +42,7 @@ def wait(job: str) -> JobReport:
 
 @step("node job rejoin *", AFTER_DASHES, timeout=_TIMEOUT_SECONDS, abridge=_less_output)
 def rejoin(job: str, earlier: Sequence[str]) -> JobReport:
-    """Start the job of ``hasys restore --all-members``, which waits until the ``earlier`` members have stopped."""
+    """Start the job of ``hasys cluster restore --all-members``, which waits for the ``earlier`` members to stop."""
 
 
 @step("node job cancel *", WORDS, timeout=_TIMEOUT_SECONDS, abridge=_less_output)

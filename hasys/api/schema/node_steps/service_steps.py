@@ -1,4 +1,4 @@
-"""The steps of ``hasys protect`` and ``hasys unprotect``, also for the web manager, and of ``hasys adopt``."""
+"""The steps of ``hasys protect`` and ``hasys unprotect``, also for the web manager, and of ``hasys protect --from``."""
 
 import json
 from collections.abc import Iterator, Mapping

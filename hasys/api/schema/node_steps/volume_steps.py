@@ -1,4 +1,4 @@
-"""The steps of ``hasys volume``. A parameter called ``text`` is the plan of the volume as JSON."""
+"""The steps of ``hasys data volume``. A parameter called ``text`` is the plan of the volume as JSON."""
 
 from typing import TypedDict
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Inspection:
-    """What ``hasys adopt`` knows before it reads the live setup. The command runs as root on ``node``."""
+    """What ``hasys protect --from`` knows before it reads the live setup. The command runs as root on ``node``."""
 
     node: str
     members: Mapping[str, tuple[str, ...]]

@@ -1,1 +1,1 @@
-"""``hasys import``: translate the configuration of other products into manifests. Nothing is ever executed."""
+"""``hasys config import``: translate the configuration of other products into manifests. Nothing is ever executed."""

@@ -1,4 +1,4 @@
-"""Detect the product to which a configuration belongs. Products are named like their ``hasys import`` commands."""
+"""Detect the product to which a configuration belongs. Products are named as in ``hasys config import``."""
 
 import re
 from collections.abc import Callable

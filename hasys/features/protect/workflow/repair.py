@@ -1,4 +1,4 @@
-"""Prepare Standbys for a group that exists, for ``hasys diff --fix`` and for a new machine."""
+"""Prepare Standbys for a group that exists, for ``hasys doctor diff --fix`` and for a new machine."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -144,7 +144,7 @@ def find_database_addresses(resources: Mapping[str, object], database: str, node
 
 @dataclass(slots=True)
 class _RebuildRequest:
-    """The progress of one ``hasys replica rebuild``."""
+    """The progress of one ``hasys data rebuild``."""
 
     ended: anyio.Event = field(default_factory=anyio.Event)
     is_cloned: bool = False

@@ -1,7 +1,7 @@
 """The file that tells a replica what Patroni may do on this node. The functions block.
 
-Only the steps of ``hasys adopt`` write it. It lies next to the data directory, and exists from the pause of Patroni
-until Patroni manages the database again.
+Only the steps of ``hasys protect --from`` write it. It lies next to the data directory, and exists from the pause of
+Patroni until Patroni manages the database again.
 """
 
 import json

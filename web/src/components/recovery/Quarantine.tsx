@@ -14,7 +14,7 @@ import { TaskButton } from './TaskButton'
  * A larger one can be exported on its node. */
 const MAX_DOWNLOAD_BYTES = 200_000_000
 
-/** An entry as `hasys quarantine list -o json` prints it. */
+/** An entry as `hasys data quarantine list -o json` prints it. */
 interface Entry {
   id: string
   time: string
@@ -121,7 +121,14 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
             variant="default"
             size="xs"
             onClick={() =>
-              runTask('quarantine.exportTitle', ['data', 'quarantine', 'export', id, `${id}.tar.gz`, '--archive'])
+              runTask('quarantine.exportTitle', [
+                'data',
+                'quarantine',
+                'export',
+                id,
+                `${id}.tar.gz`,
+                '--archive',
+              ])
             }
           >
             {t('quarantine.download')}

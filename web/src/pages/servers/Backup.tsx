@@ -102,7 +102,14 @@ function RestoreForm({ cluster }: { cluster: Cluster }) {
       tasks.run({
         node: server,
         title: t('backup.restoreTitle', { file: upload.name }),
-        arguments: ['cluster', 'restore', 'upload.backup', scope, '--yes', ...(passphrase ? PASSPHRASE_OPTION : [])],
+        arguments: [
+          'cluster',
+          'restore',
+          'upload.backup',
+          scope,
+          '--yes',
+          ...(passphrase ? PASSPHRASE_OPTION : []),
+        ],
         files: {
           'upload.backup': new Uint8Array(await upload.arrayBuffer()),
           ...(passphrase && { passphrase: encode(passphrase) }),

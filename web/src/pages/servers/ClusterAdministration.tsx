@@ -15,7 +15,8 @@ export default function ClusterAdministration({ cluster }: { cluster: Cluster })
   const server = useAdminServer(cluster)
   const tasks = useTasks(cluster.id)
   const support = useMutation({
-    mutationFn: () => tasks.run({ node: server, title: t('servers.support'), arguments: ['doctor', 'support'] }),
+    mutationFn: () =>
+      tasks.run({ node: server, title: t('servers.support'), arguments: ['doctor', 'support'] }),
   })
   const run = useNodeDetails(cluster).all.find(
     ({ rolling }) => rolling && rolling.state !== 'Finished',

@@ -32,7 +32,7 @@ interface Run {
   view: RollingView
 }
 
-/** Starts `hasys rolling` with these options on a node. */
+/** Starts `hasys cluster patch` with these options on a node. */
 type StartRolling = (server: string, options: string[]) => void
 
 /** Patch the nodes of a cluster one at a time, and show the progress. */

@@ -67,7 +67,15 @@ function PolicyForm({ cluster, present }: { cluster: Cluster; present: string })
       tasks.run({
         node: server,
         title: t('policy.change'),
-        arguments: ['cluster', 'policy', 'set', policy, '--yes', ...(virtualNodes ? ['--accept-loss'] : []), ...options],
+        arguments: [
+          'cluster',
+          'policy',
+          'set',
+          policy,
+          '--yes',
+          ...(virtualNodes ? ['--accept-loss'] : []),
+          ...options,
+        ],
         files: isBucket ? { credentials: new TextEncoder().encode(credentials) } : undefined,
       }),
   })

@@ -12,7 +12,11 @@ export default function PolicyChange({ cluster }: { cluster: Cluster }) {
   const tasks = useTasks(cluster.id)
   const undo = useMutation({
     mutationFn: () =>
-      tasks.run({ node: pickTaskNode(cluster), title: t('policy.undo'), arguments: ['cluster', 'policy', 'undo'] }),
+      tasks.run({
+        node: pickTaskNode(cluster),
+        title: t('policy.undo'),
+        arguments: ['cluster', 'policy', 'undo'],
+      }),
   })
   if (!cluster.view?.policyChange) return null
   return (

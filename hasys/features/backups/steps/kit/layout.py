@@ -10,7 +10,7 @@ from hasys.resources.scheduled_jobs.definitions import Definition
 INDEX = "kit.json"
 """A :class:`KitIndex`. It is removed before the kit is changed and written last, so it marks a whole kit."""
 CLUSTER_STATE = "cluster.backup"
-"""The cluster's state as ``hasys backup --no-keys`` writes it."""
+"""The cluster's state as ``hasys cluster backup --no-keys`` writes it."""
 MANIFESTS, NODE_SETTINGS = "manifests.yaml", "node.yaml"
 """For people only."""
 BLUEPRINTS, FILES, PACKAGES, IMAGES = "blueprints", "files", "packages", "images"
