@@ -19,8 +19,7 @@ def walk_commands(parent: click.Context | None = None) -> Iterator[click.Context
     if isinstance(parent.command, click.Group):
         for name in parent.command.list_commands(parent):
             command = parent.command.get_command(parent, name)
-            is_former = parent.parent is None and not COMMANDS[name].section
-            if command is not None and not command.hidden and not is_former:
+            if command is not None and not command.hidden:
                 ctx = click.Context(command, info_name=name, parent=parent)
                 yield ctx
                 yield from walk_commands(ctx)

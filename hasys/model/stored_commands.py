@@ -84,7 +84,5 @@ def respell_arguments(arguments: Sequence[str]) -> list[str]:
 
 def respell_command_line(line: str) -> str:
     """Return a stored command line in today's spelling. It keeps its quotes, and any other text is unchanged."""
-    if not line.startswith("hasys "):
-        return line
     words = re.findall(r"""(?:'[^']*'|"[^"]*"|\S)+""", line)
-    return " ".join(["hasys", *respell_arguments(words[1:])])
+    return " ".join(["hasys", *respell_arguments(words[1:])]) if words[:1] == ["hasys"] else line

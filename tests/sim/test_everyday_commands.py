@@ -102,12 +102,14 @@ def test_unpaired_off_keeps_a_hold_that_on_has_not_set(
 
 
 def test_off_ends_an_evacuation_after_a_shutdown(cluster: SimulatedCluster) -> None:
-    run(cluster, "maintenance on n1 --evacuate; drain n1 --reason shutdown; maintenance off n1")
+    run(cluster, "maintenance on n1 --evacuate")
+    cluster.operate("Drain", node="n1", reason="shutdown")
+    run(cluster, "maintenance off n1")
     assert holds(cluster) == set()
 
 
 def test_only_an_explicit_off_ends_the_drain_of_a_patch(cluster: SimulatedCluster) -> None:
-    cluster.must_run("maintenance", "on", "--evacuate", "n1", "--reason", runner._REASON)
+    cluster.operate("Drain", node="n1", reason=runner._REASON)
     run(cluster, "maintenance off n1")
     assert holds(cluster) == {"drain"}
     run(cluster, "maintenance off n1 --evacuate")
@@ -138,7 +140,7 @@ def test_unsuitable_maintenance_is_refused(cluster: SimulatedCluster, arguments:
 
 
 def test_start_retries_only_a_group_that_has_failed(cluster: SimulatedCluster) -> None:
-    run(cluster, "start web; pause web; stop web")
+    run(cluster, "start web; maintenance on web --failover-only; stop web")
     assert "Retry" not in run(cluster, "config get operations -o json")
     cluster.nodes.starts_fail = True
     assert cluster.run("start", "web").exit_status == 1

@@ -1411,7 +1411,7 @@ class Manifest(_message.Message):
     FAULTS_FIELD_NUMBER: _builtins.int
     STANDARD_YAML_FIELD_NUMBER: _builtins.int
     yaml: _builtins.str
-    """As "hasys get -o yaml" prints it."""
+    """As "hasys config get -o yaml" prints it."""
     json: _builtins.str
     """A list of objects."""
     standard_yaml: _builtins.str
@@ -1473,7 +1473,7 @@ class TranslateRequest(_message.Message):
     NODES_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
     product: _builtins.str
-    """As in "hasys import". It is used only if the text does not identify the product."""
+    """As in "hasys config import". It is used only if the text does not identify the product."""
     text: _builtins.str
     """The content of the product's configuration file."""
     group: _builtins.str

@@ -67,4 +67,4 @@ def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster:
     assert outage.lost == 0, f"{outage.lost} of {outage.asked} questions were lost"
     for name, machine in source_cluster.machines.items():
         assert "hasys/.venv" not in machine.run("ps -eo args").output, name
-    assert "web-app" in source_cluster.machines["n1"].run(f"{INSTALLED_HASYS} get all -o name").output
+    assert "web-app" in source_cluster.machines["n1"].run(f"{INSTALLED_HASYS} config get all -o name").output

@@ -125,7 +125,7 @@ def test_access_control(servers: Servers, page: Reader) -> None:
     assert "billing" not in visible
     run(servers, "n1", f"{lee} switchover web --to n2")
     servers.wait_page(WEB, "Hello from n2")
-    assert "is not allowed to" in refusal(servers, "n1", f"{lee} delete group web")
+    assert "is not allowed to" in refusal(servers, "n1", f"{lee} config delete group web")
     assert "does not exist, or you are not allowed to view it" in refusal(servers, "n1", f"{lee} events billing")
 
     token = page.run_through("manager invite").split()[-1]

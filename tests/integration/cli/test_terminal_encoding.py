@@ -34,4 +34,4 @@ def test_reason_typed_in_legacy_encoding_is_decoded(hasys: Run, simulated: Simul
     assert decode_argument(None, None, raw_argument) == "점검"
     hasys("maintenance", "on", "--failover-only", "web", "--reason", raw_argument)
     hasys("maintenance", "on", "--failover-only", "web", "--reason", "점검")
-    assert [operation.spec.reason for operation in simulated.operations()] == ["점검", "점검"]
+    assert [operation.spec.reason for operation in simulated.operations()] == ["hasys maintenance on: 점검"] * 2

@@ -14,7 +14,7 @@ from tests.support.messages import english, has_message
 
 
 @pytest.mark.parametrize(
-    "code", ["join.next_step", "status_view.no_groups_yet", "cli_directory.none", "command_hint.create"]
+    "code", ["join.next_step", "status_view.no_groups_yet", "cli_data.none", "command_hint.create"]
 )
 def test_hints_for_a_first_group_name_the_recommended_command(code: str) -> None:
     assert "hasys protect" in english(code)

@@ -70,6 +70,8 @@ def test_each_command_requests_its_operation(hasys: Run, simulated: SimulatedClu
         simulated.sleep(10)
     elif spec.type == Spec.Start:
         assert hasys("stop", "web").exit_code == 0
+    if command.startswith("maintenance on"):
+        spec.reason = "hasys maintenance on"
     earlier = stored_specs(simulated)
     result = hasys(*command.split())
     assert result.exit_code == 0, result.output
