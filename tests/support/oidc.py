@@ -34,9 +34,6 @@ def provider_app(user: str, groups: list[str]) -> Iterator[WSGIApplication]:
 def _patch_mock(patch: pytest.MonkeyPatch) -> None:
     """Restore the parts of the server API that Authlib 1.10 removed and the mock needs. hasys uses only the client."""
     from authlib.oauth2.rfc6749 import OAuth2Request
-    from oidc_provider_mock._app import OpenIDCode
 
     for name in ("redirect_uri", "data"):
         patch.setattr(OAuth2Request, name, property(attrgetter(f"payload.{name}")), raising=False)
-    patch.setattr(OpenIDCode, "get_client_claims", lambda grant, _: {"iss": grant.get_jwt_config(grant)["iss"]})
-    patch.setattr(OpenIDCode, "resolve_client_private_key", lambda grant, _: grant.get_jwt_config(grant)["key"])
