@@ -16,6 +16,7 @@ from hasys.api.schema.promotion import promotion_record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.api.schema.unfinished_commands import NEW_DATA_LABEL
 from hasys.api.schema.virtual_ip_interfaces import monitored_interface_on
+from hasys.api.schema.volume_reports import explain_unsafe_volumes
 from hasys.conversion import preconditions
 from hasys.conversion.records import (
     fencing_record,
@@ -132,7 +133,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         differences=(summaries := differences.summarize(differences.evaluate(group))),
         compared_with=differences.reference_node(group) if summaries else "",
         failed_proofs=proofs.explain_failures(group, members.values()),
-        divergence=explain_unresolved(group),
+        divergence=explain_unresolved(group) or explain_unsafe_volumes(members.values()),
         adoption=_adoption_of(group),
         new_data_node=group.metadata.labels.get(NEW_DATA_LABEL, ""),
         **_directory_fields(members, {node.name for node in spec.nodes}),

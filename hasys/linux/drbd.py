@@ -5,10 +5,10 @@ output.
 import os
 import stat
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from hasys.model import drbd_fencing, drbd_status
+from hasys.model import drbd_fencing, drbd_settings, drbd_status
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import StatusParseError, Volume
 from hasys.model.errors import HasysError
@@ -86,7 +86,16 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
             volume = drbd_status.with_peer_protocols(volume, await _drbdsetup(run, paths, "show", resource))
     if volume is None:
         raise down
+    if postponement_mark(resource).exists():  # hasys has disconnected it, and will connect it again.
+        peers = (replace(p, state="Connecting") if p.state == drbd_status.STAND_ALONE else p for p in volume.peers)
+        return replace(volume, peers=tuple(peers))
     return volume
+
+
+async def list_required_settings(resource: str, device: str, run: RunCommand, paths: DrbdPaths) -> list[str]:
+    """Return the settings without which the volume can lose writes. Raise the errors of :func:`read_volume`."""
+    replicas = 1 + len((await read_volume(resource, device, run, paths)).replicas)
+    return drbd_settings.list_required_settings(await _drbdsetup(run, paths, "show", resource), replicas)
 
 
 async def waits_for_hold(resource: str, device: str, run: RunCommand, paths: DrbdPaths) -> bool | None:
@@ -131,3 +140,18 @@ def _size_kib(file: Path) -> int:
 def victim_mark(resource: str) -> Path:
     """Return the file which says that an operator has chosen to discard the local side of a split brain."""
     return Path(HOLD_DIRECTORY, "hasys-victim-" + resource.replace("/", "_"))
+
+
+def postponement_mark(resource: str) -> Path:
+    """Return the file which says that the agent has disconnected the volume until its peer has compared its disk."""
+    return Path(HOLD_DIRECTORY, "hasys-postponed-" + resource.replace("/", "_"))
+
+
+def resolved_revert_mark(resource: str) -> Path:
+    """Return the file which tells the agent that an operator has chosen a side after a revert to a snapshot."""
+    return Path(HOLD_DIRECTORY, "hasys-resolved-" + resource.replace("/", "_"))
+
+
+def set_mark(mark: Path) -> None:
+    mark.parent.mkdir(exist_ok=True)
+    mark.touch()

@@ -27,6 +27,8 @@ FILE_SYSTEMS = ("ext4", "xfs")
 CONFIG_DIR = Path("/etc/drbd.d")
 IMAGE_DIR = Path("/var/lib/hasys/volumes")
 """The directory that holds the image files of file-backed volumes."""
+DEFAULT_BACKUP_DIR = "/var/lib/hasys/set-aside"
+"""The directory for the image of a replica that is discarded."""
 SPLIT_BRAIN = "split brain"
 _PLAN_PREFIX = "# plan: "
 

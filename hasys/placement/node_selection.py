@@ -176,8 +176,8 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
 
     The criteria, most important first, are that the node serves clients (for a farm), has no preflight problem, reaches
     its gateway, has no failed monitor, has not seen the group fail, has every commit, keeps the replication slots
-    and the unlogged tables, leaves a node for the groups that yield to this one, is preferred by the monitors, meets the
-    group's preferences, and displaces no other group.
+    and the unlogged tables, leaves a node for the groups that yield to this one, is preferred by the monitors, meets
+    the group's preferences, and displaces no other group.
     """
     return min(eligible_nodes(group, view, without=without), key=_ranking(group, view), default=None)
 

@@ -3571,8 +3571,11 @@ class VolumeReplica(_message.Message):
 
     UNSAFE_SETTINGS_FIELD_NUMBER: _builtins.int
     PULSE_FIELD_NUMBER: _builtins.int
+    HAS_SERVED_FIELD_NUMBER: _builtins.int
     pulse: _builtins.int
     """A counter that the node raises on its disk before it reports it. A lower one on that disk shows a snapshot."""
+    has_served: _builtins.bool
+    """The volume has been in service, so that unsafe settings do not stop it."""
     @_builtins.property
     def unsafe_settings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The settings that this node's DRBD needs so that it loses no writes."""
@@ -3582,10 +3585,11 @@ class VolumeReplica(_message.Message):
         *,
         unsafe_settings: _abc.Iterable[_builtins.str] | None = ...,
         pulse: _builtins.int = ...,
+        has_served: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["pulse", b"pulse", "unsafe_settings", b"unsafe_settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_served", b"has_served", "pulse", b"pulse", "unsafe_settings", b"unsafe_settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

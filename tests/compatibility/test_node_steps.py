@@ -57,6 +57,7 @@ LATER_STEPS: set[object] = {
     service_steps.take_disk,
     service_steps.view_disk,
     volume_steps.reservation,
+    volume_steps.resolve_revert,
     volume_steps.stage_part,
     volume_steps.commit,
     volume_steps.unreserve,

@@ -49,7 +49,7 @@ DATABASE_STATES = (
 )  # fmt: skip
 DIRECTORY_STATES = ("Receiving", "Beginning", "Writing", "Broken")
 INSTANCE_STATES = ("Stopped", "Starting", "Unpromoted", "Following", "Promoting", "Primary", "Broken")
-ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory | pb.OcfResource
+ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory | pb.OcfResource | pb.ReplicatedVolume
 """The kinds of resource that can have a replica on each node, about which each node reports."""
 
 
@@ -292,7 +292,8 @@ def _replica_status_refusal(
     replicated = _as_replicated(old)
     if replicated is None:
         return "does not exist"
-    states = {pb.PostgreSQL: DATABASE_STATES, pb.OcfResource: INSTANCE_STATES}.get(type(replicated), DIRECTORY_STATES)
+    by_kind = {pb.ReplicatedDirectory: DIRECTORY_STATES, pb.OcfResource: INSTANCE_STATES}
+    states = by_kind.get(type(replicated), DATABASE_STATES)
     if status.state not in states:
         return f"state {status.state[:40]!r} is not one of {', '.join(states)}"
     return (
@@ -320,7 +321,10 @@ def _add_replica_status(
     replicated = _as_replicated(new)
     assert replicated is not None
     replicas = replicated.status.copies
+    pulse = replicas[node].volume.pulse
     replicas[node].CopyFrom(status)
+    if pulse > status.volume.pulse:  # A node that was reverted to a snapshot must not erase the evidence.
+        replicas[node].volume.pulse = pulse
     _sanitize_reported_messages(replicas[node], new)
     for name in set(replicas) - _group_node_names(ref.group, machine):
         del replicas[name]

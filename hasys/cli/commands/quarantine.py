@@ -7,6 +7,7 @@ import os
 import stat
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -228,7 +229,20 @@ def resolve(group: str, keep: str | None, accept_loss: bool, yes: bool) -> None:
         )
     )
     nodes = ", ".join(sorted({writes.node for writes in diverged}))
-    if keep is None:
+    volumes = [writes for writes in diverged if writes.kind == "ReplicatedVolume"]
+    if volumes and keep != "current":
+        choices = msg(
+            "cli_quarantine.volume_choices",
+            "They are on the DRBD disk of {node}. To save that disk in an image and keep the data that serves now, run "
+            "'hasys data quarantine resolve {group} --keep current'. To keep the data of {node} instead, run 'hasys "
+            "recover {group} --to {node}'.",
+            group=group,
+            node=volumes[0].node,
+        )
+        if keep is not None:
+            raise Refused(choices)
+        echo(choices)
+    elif keep is None:
         echo(_describe_choices(group, nodes))
     elif keep == "quarantined":
         KEEP_QUARANTINED.require()(group, diverged, accept_loss, yes)
@@ -236,6 +250,11 @@ def resolve(group: str, keep: str | None, accept_loss: bool, yes: bool) -> None:
         if not yes:
             question = msg("cli_quarantine.confirm_current", "Keep the current data, without these writes")
             click.confirm(translate(question, err=True), abort=True, err=True)
+        for writes in volumes:
+            from hasys.workflows.volumes.repair import keep_serving_side
+
+            name, node = writes.resources[0], writes.node
+            run_with_client(partial(keep_serving_side, group=group, name=name, victim=node, on_progress=print_message))
         run_with_client(lambda cluster: cluster.resolve_divergence(group, [writes.id for writes in diverged]))
         echo(
             msg(

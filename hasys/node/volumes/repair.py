@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from hasys.linux.drbd import victim_mark
+from hasys.linux.drbd import postponement_mark, resolved_revert_mark, set_mark, victim_mark
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import STAND_ALONE, Volume
 from hasys.model.drbd_volume_config import SPLIT_BRAIN
@@ -67,13 +67,13 @@ def isolate_split_brain_victim(resource: str, device: str) -> None:
 
     Raises :class:`Refused` if the replica is in use. It then stays disconnected, so that the peer can be promoted.
     """
+    postponement_mark(resource).unlink(missing_ok=True)
     if _disconnected_state(volumes_host.read_status(resource, device)) != STAND_ALONE:
         volumes_host.run("drbdadm", "disconnect", resource)
     # The agent looks for the mark after a promotion, so either it finds the mark, or the check below finds a Primary.
     mark = victim_mark(resource)
     try:
-        mark.parent.mkdir(exist_ok=True)
-        mark.touch()
+        set_mark(mark)
     except OSError as e:
         raise _backup_failure(mark, e) from None
     if volumes_host.read_status(resource, device).is_primary:
@@ -82,6 +82,14 @@ def isolate_split_brain_victim(resource: str, device: str) -> None:
         except Refused:
             mark.unlink(missing_ok=True)
             raise
+
+
+def resolve_revert(resource: str, is_victim: bool) -> None:
+    """Let this replica connect again after one of the two was reverted. The victim must be disconnected."""
+    if is_victim:
+        volumes_host.run("drbdadm", "invalidate", resource)
+    set_mark(resolved_revert_mark(resource))
+    postponement_mark(resource).unlink(missing_ok=True)
 
 
 def discard_changes(resource: str) -> None:

@@ -155,6 +155,7 @@ def get_handlers() -> Handlers:
             steps.let_go.handled_by(volumes_repair.isolate_split_brain_victim),
             steps.set_aside.handled_by(set_aside),
             steps.quarantine.handled_by(quarantine),
+            steps.resolve_revert.handled_by(volumes_repair.resolve_revert),
             steps.discard.handled_by(volumes_repair.discard_changes),
             steps.verify.handled_by(
                 lambda resource, device: serialize_volume(volumes_repair.verify(resource, device, seconds))

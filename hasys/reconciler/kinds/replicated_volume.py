@@ -13,9 +13,10 @@ from hasys.reconciler.monitoring.volume_metrics import VolumeMetrics
 from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
 from hasys.reconciler.replicas.volume_handlers import HandlerUpgrade, LocalVolume
+from hasys.reconciler.replicas.volume_watch import VolumeWatch
 from hasys.reconciler.replicas.volumes import VolumeRecord
 from hasys.resources.volume.drbd import DrbdAdmin
-from hasys.resources.volume.kind_registration import DRBD, GET_RECORD, NEEDS_MAJORITY
+from hasys.resources.volume.kind_registration import DRBD, FIND_REFUSAL, GET_RECORD, NEEDS_MAJORITY
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -104,7 +105,17 @@ async def wire(agent: Components) -> None:
     )
     metrics = VolumeMetrics(agent.node, agent.cache, DrbdAdmin().status)
     agent.metric_sources.append(metrics.add_metrics)
+    watch = VolumeWatch(
+        agent.node,
+        agent.cache,
+        DrbdAdmin(),
+        agent.config.data_dir,
+        agent.reporter.set_replica_status,
+        lambda: bool(agent.guard.leader_uptime()),
+    )
+    agent.services[FIND_REFUSAL] = watch.find_refusal
     agent.start(
         metrics,
+        watch,
         HandlerUpgrade(partial(list_local_volumes, agent.node, agent.cache), DrbdAdmin(), agent.reporter.record_event),
     )

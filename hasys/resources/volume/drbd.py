@@ -39,6 +39,34 @@ class DrbdAdmin:
         """Return whether ``hasys data volume resolve`` has begun to back up and discard the local replica."""
         return drbd.victim_mark(resource).exists()
 
+    def is_revert_resolved(self, resource: str) -> bool:
+        return drbd.resolved_revert_mark(resource).exists()
+
+    def forget_resolved_revert(self, resource: str) -> None:
+        drbd.resolved_revert_mark(resource).unlink(missing_ok=True)
+
+    def is_postponed(self, resource: str) -> bool:
+        return drbd.postponement_mark(resource).exists()
+
+    async def postpone_connection(self, resource: str) -> None:
+        """Stop waiting for the peer. The status keeps showing a wait, because this is no split brain."""
+        drbd.set_mark(drbd.postponement_mark(resource))
+        await self._drbdadm("disconnect", resource, STATUS_TIMEOUT_SECONDS)
+
+    async def end_postponement(self, resource: str) -> None:
+        """Wait for the peer again. If that fails, the status shows DRBD's own state."""
+        await self._drbdadm("connect", resource, STATUS_TIMEOUT_SECONDS)
+        drbd.postponement_mark(resource).unlink(missing_ok=True)
+
+    async def disconnect(self, resource: str) -> None:
+        """Disconnect until an operator connects the volume. Raise ``HasysError`` on failure."""
+        drbd.postponement_mark(resource).unlink(missing_ok=True)
+        if error := await self._drbdadm("disconnect", resource, STATUS_TIMEOUT_SECONDS):
+            raise HasysError(error)
+
+    async def list_required_settings(self, resource: str, device: str) -> list[str]:
+        return await drbd.list_required_settings(resource, device, self._run, self._paths)
+
     async def waits_for_hold(self, resource: str, device: str) -> bool | None:
         """Return whether the volume has the ``fence-peer`` handler of hasys, or None if that is unknown."""
         return await drbd.waits_for_hold(resource, device, self._run, self._paths)

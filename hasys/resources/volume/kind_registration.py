@@ -1,6 +1,6 @@
 """The driver, preflight check and drill behavior of SharedDisk and ReplicatedVolume resources."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 DRBD: ServiceKey[DrbdAdmin] = ServiceKey()
 GET_RECORD: ServiceKey[Callable[[pb.ReplicatedVolume], VolumeRecordStore]] = ServiceKey()
 """Returns access to the store's record of which replicas of a volume are in sync."""
+FIND_REFUSAL: ServiceKey[Callable[[pb.ReplicatedVolume], Awaitable[str]]] = ServiceKey()
+"""Returns why this node's replica must not be promoted, or ""."""
 NEEDS_MAJORITY: ServiceKey[Callable[[str], bool]] = ServiceKey()
 """Returns whether this node loses a group without a majority. It keeps it with two voters, and under an override."""
 
@@ -62,7 +64,8 @@ def _create_volume_driver(resource: pb.ReplicatedVolume, context: DriverContext,
     record = factory.services[GET_RECORD](resource)
     needs_majority = partial(factory.services[NEEDS_MAJORITY], resource.metadata.group)
     recorder = InSyncRecorder(context.instance, resource.metadata.uid, record, needs_majority)
-    replica = DrbdReplica(context, resource.spec, factory.services[DRBD], recorder)
+    find_refusal = partial(factory.services[FIND_REFUSAL], resource)
+    replica = DrbdReplica(context, resource.spec, factory.services[DRBD], recorder, find_refusal)
     return SharedDiskDriver(context, resource.spec, factory.build_service_paths(context), factory.mounts, replica)
 
 

@@ -13,7 +13,7 @@ A fence does not demote the volume, because the guard would need the DRBD tools 
 cleanup, and until then DRBD keeps other nodes from promoting.
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import anyio
@@ -45,8 +45,13 @@ class DrbdReplica:
         spec: objects_pb2.ReplicatedVolumeSpec,
         drbd: DrbdAdmin,
         recorder: InSyncRecorder | None = None,
+        find_refusal: Callable[[], Awaitable[str]] | None = None,
     ) -> None:
-        """Create the replica. If ``recorder`` is None, the in-sync replicas are not recorded in the store."""
+        """Create the replica. If ``recorder`` is None, the in-sync replicas are not recorded in the store.
+
+        ``find_refusal`` returns a reason against any promotion that DRBD does not know, or "".
+        """
+        self._find_refusal = find_refusal
         self._context = context
         self._drbd = drbd
         self._recorder = recorder
@@ -83,6 +88,7 @@ class DrbdReplica:
 
         Raise :class:`PermanentError` on failure.
         """
+        await self._check_refusal()  # Before the record is taken from the other node.
         if self._recorder is not None:
             try:
                 await self._recorder.acquire(on_wait)
@@ -109,6 +115,14 @@ class DrbdReplica:
                     error=error,
                 )
             )
+
+    async def _check_refusal(self) -> None:
+        try:
+            refusal = await self._find_refusal() if self._find_refusal is not None else ""
+        except (HasysError, OSError) as e:
+            refusal = str(e)
+        if refusal:
+            raise PermanentError(refusal)
 
     async def _try_record_promotion(self) -> str:
         """Update the record before anything is written that only this replica has. Return the obstacle, or ""."""
@@ -157,6 +171,7 @@ class DrbdReplica:
         if self._recorder is not None and self._recorder.has_missed_writes and not is_compared:
             return explain_missed_writes(self._context.instance.node, self._recorder.in_sync_peer)
         await self._context.wait_for_permit()
+        await self._check_refusal()
         self.lift_hold()  # Without a peer, the promotion itself runs the handler. A Secondary has no writes to hold.
         try:
             error = await self._drbd.set_role("primary", self.resource, self._timeout)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import volume_steps
 from hasys.api.schema.node_steps.volume_steps import VolumeState
+from hasys.api.schema.volume_reports import list_reverted_nodes
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
@@ -24,6 +25,8 @@ class VolumeInfo:
     group: str
     spec: pb.ReplicatedVolumeSpec
     nodes: tuple[str, ...]
+    reverted: tuple[str, ...] = ()
+    """The nodes that were reverted to a snapshot."""
 
     @property
     def drbd(self) -> tuple[str, str]:
@@ -40,7 +43,8 @@ async def list_volumes(cluster: Client, name: str = "", group: str = "") -> Sequ
         if name in ("", volume.metadata.name):
             nodes = groups[volume.metadata.group].nodes if volume.metadata.group in groups else ()
             names = tuple(node.name for node in sorted(nodes, key=lambda node: -node.priority))
-            volumes.append(VolumeInfo(volume.metadata.name, volume.metadata.group, volume.spec, names))
+            reverted = tuple(list_reverted_nodes(volume))
+            volumes.append(VolumeInfo(volume.metadata.name, volume.metadata.group, volume.spec, names, reverted))
     return volumes
 
 

@@ -2,23 +2,29 @@
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.diverged_writes import list_unresolved
 from hasys.api.schema.node_steps import volume_steps
 from hasys.api.schema.node_steps.volume_steps import VolumeState
+from hasys.api.schema.volume_reports import describe_revert
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, UP_TO_DATE, Peer
-from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
+from hasys.model.drbd_volume_config import DEFAULT_BACKUP_DIR, SPLIT_BRAIN, format_size
 from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.model.progress import format_time_left
+from hasys.util.waiting import Attempts
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.volumes.lookup import VolumeInfo, query_states
+from hasys.workflows.volumes.lookup import VolumeInfo, get_volume, query_states
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
+REVERT_REPORT_SECONDS = 30.0
+"""The time in which the agents must notice that a revert is resolved."""
 FIRST_REPORT_SECONDS, REPORT_SECONDS = 60.0, 600.0
 """Each report of a verification is an operation, and frequent ones would crowd the history."""
 
@@ -27,6 +33,8 @@ async def connect(
     cluster: Client, volume: VolumeInfo, tries: int, every: float, on_progress: ProgressCallback = ignore_progress
 ) -> None:
     """Reconnect a DRBD volume's two nodes. Raises :class:`Refused` if they detect a split brain."""
+    if volume.reverted:  # DRBD would not notice it.
+        raise Refused(describe_revert(volume.reverted[0], volume.name))
     description, timeout = f"hasys data volume connect {volume.name}", tries * every + volume_steps.connect.timeout
     calls = (
         call_step(cluster, node, volume_steps.connect(*volume.drbd, tries, every), description, timeout=timeout)
@@ -90,7 +98,7 @@ async def resolve(
     for node, state in by_node.items():
         if "down" in state:
             raise Refused(concat(node, ": ", state["down"]))
-    if not any(peer["state"] == STAND_ALONE for state in by_node.values() for peer in state["peers"]):
+    if not (volume.reverted or _stands_alone(by_node)):
         raise Refused(
             msg(
                 "volume_workflow.no_split_brain",
@@ -143,8 +151,31 @@ async def resolve(
                 error=error,
             )
         )
+    if volume.reverted:
+        for node in (victim, survivor):
+            step = volume_steps.resolve_revert(volume.spec.drbd_resource, node == victim)
+            await call_step(cluster, node, step, description)
+        async for _ in Attempts(REVERT_REPORT_SECONDS):  # Until then, an agent would disconnect the volume again.
+            if not (await get_volume(cluster, volume.name, volume.group)).reverted:
+                break
     await call_step(cluster, victim, volume_steps.discard(volume.spec.drbd_resource), description)
-    await connect(cluster, volume, 3, 10, on_progress)
+    await connect(cluster, replace(volume, reverted=()), 3, 10, on_progress)
+    diverged = list_unresolved((await cluster.get("Group", volume.group)).group.status)
+    if ids := [
+        writes.id for writes in diverged if writes.kind == "ReplicatedVolume" and volume.name in writes.resources
+    ]:
+        await cluster.resolve_divergence(volume.group, ids)
+
+
+async def keep_serving_side(cluster: Client, group: str, name: str, victim: str, on_progress: ProgressCallback) -> None:
+    """Resolve the split brain of a volume, unless somebody has done that with DRBD's own tools."""
+    volume = await get_volume(cluster, name, group)
+    if _disconnected_nodes(await query_states(cluster, volume)):
+        await resolve(cluster, volume, victim, DEFAULT_BACKUP_DIR, on_progress)
+
+
+def _stands_alone(by_node: dict[str, VolumeState]) -> bool:
+    return any(peer["state"] == STAND_ALONE for state in by_node.values() for peer in state["peers"])
 
 
 async def _back_up_replica_to_discard(

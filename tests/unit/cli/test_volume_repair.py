@@ -19,6 +19,7 @@ from hasys.node.volumes import repair as volumes_repair
 from hasys.node.volumes import resize_remove
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.volumes import lookup
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import group_manifest
@@ -316,3 +317,25 @@ def test_removed_volume_keeps_mountable_image_unless_erased(tmp_path: Path, monk
         assert resize_remove.remove_replica(volume, "n1", erase=erase) == remaining
         assert image.exists() is not erase
     assert ("wipefs", "--all", "--types", "drbd", str(image)) in commands
+
+
+@proves("D1")
+def test_reverted_replica_is_not_connected_but_saved_and_replaced_whole(
+    hasys: Run, prepare_replies: Callable[..., VolumeSteps], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    states = [replica_state(), replica_state(), *[replica_state(connection="Connected")] * 2]
+    nodes = prepare_replies(
+        state=states, set_aside={"done": 1, "size": 1, "image": "/image"}, quarantine={"id": "q1"}, connect={"why": ""}
+    )
+    monkeypatch.setattr(lookup, "list_reverted_nodes", lambda _: [] if "resolve_revert n1" in nodes.steps else ["n1"])
+    assert has_message(hasys("data", "volume", "connect", "data").output, "replicated_volume.reverted", node="n1")
+    assert not nodes.steps
+    result = hasys("data", "volume", "resolve", "data", "--victim", "n1")
+    assert result.exit_code == 0, result.output
+    assert executed_steps(nodes)[1:6] == [
+        "set_aside n1",
+        "quarantine n1",
+        "resolve_revert n1",
+        "resolve_revert n2",
+        "discard n1",
+    ]

@@ -398,3 +398,12 @@ async def test_stop_that_waits_for_users_drops_a_lost_peer() -> None:
     with pytest.raises(TemporaryError):
         await driver._unmount(force=False)
     assert (failover_candidates(store), drbd.write_hold.exists()) == (["n1"], False)
+
+
+async def test_replica_that_the_agent_refuses_is_neither_promoted_nor_recorded() -> None:
+    store, drbd = FakeRecordStore(), FakeDrbd(IN_SYNC)
+    replica = make_replica(store, drbd)
+    replica._find_refusal = AsyncMock(return_value="reverted")
+    with pytest.raises(PermanentError, match="reverted"):
+        await replica.promote(lambda reason: None)
+    assert (drbd.volume.is_primary, store.changes) == (False, [])

@@ -130,6 +130,11 @@ def quarantine(group: str, name: str, device: str, image: str) -> str:
     """List the image of a split-brain victim in the node's quarantine, and return the ID of the entry."""
 
 
+@step("node volume resolve_revert")
+def resolve_revert(resource: str, is_victim: bool) -> None:
+    """End a revert to a snapshot. The victim needs every block again, because DRBD does not know which differ."""
+
+
 @step("node volume discard")
 def discard(resource: str) -> None:
     """Reconnect and overwrite the replica with the peer's data."""

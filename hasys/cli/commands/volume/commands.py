@@ -12,7 +12,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import msg
-from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
+from hasys.model.drbd_volume_config import DEFAULT_BACKUP_DIR, DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
 
 class SizeType(click.ParamType[int]):
@@ -34,7 +34,6 @@ class SizeType(click.ParamType[int]):
 
 
 VOLUME = CompletedNameParam("ReplicatedVolume", "volume")
-DEFAULT_BACKUP_DIR = "/var/lib/hasys/set-aside"
 _GROUP_OPTION = click.option(
     "-g",
     "--group",

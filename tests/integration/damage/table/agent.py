@@ -29,7 +29,7 @@ from hasys.model.scheduled_jobs import CONFFILE_DIR
 from hasys.model.two_node_replica_record import LocalRecord
 from hasys.reconciler.cluster import event_outbox, persistent_object_cache
 from hasys.reconciler.groups.local_stops import LocalStops
-from hasys.reconciler.replicas import two_node_record_file
+from hasys.reconciler.replicas import two_node_record_file, volume_watch
 from hasys.reconciler.upgrades import rpm_files
 from hasys.resources.ocf.leftovers import Leftovers
 from hasys.resources.ocf_promotable import term_note
@@ -96,6 +96,11 @@ def _write_quarantine_entry(root: Path, version: int) -> None:
 def _write_divergence(root: Path, version: int) -> None:
     index, divergence = DivergenceIndex(root / "data"), Divergence("d1", "web", "PostgreSQL", ("db",), 1, 2)
     (index.add if version == 1 else index.mark_reported)(divergence)
+
+
+def _write_volume_notes(root: Path, version: int) -> None:
+    (root / "data").mkdir(exist_ok=True)
+    volume_watch.write_notes(root / "data", "v1", volume_watch.ReplicaNotes(pulse=version))
 
 
 def _write_comparison(root: Path, version: int) -> None:
@@ -320,6 +325,12 @@ FILES = [
         ("config/state/divergences.py:_write",),
         _write_divergence,
         lambda root: DivergenceIndex(root / "data").entries(),
+    ),
+    *record_files(
+        "data/volume-v1.json",
+        ("reconciler/replicas/volume_watch.py:write_notes",),
+        _write_volume_notes,
+        lambda root: volume_watch.read_notes(root / "data", "v1"),
     ),
     *record_files(
         "data/comparison.json",

@@ -1,0 +1,159 @@
+"""The agent finds a reverted DRBD replica, the writes of a split brain, and settings that can lose writes."""
+
+from pathlib import Path
+
+import pytest
+
+from hasys.api.schema.kinds import Ref, wrap
+from hasys.api.schema.volume_reports import STANDS_ALONE
+from hasys.config.state.divergences import DivergenceIndex
+from hasys.conversion.placement_input import group_of
+from hasys.linux import drbd
+from hasys.model import cluster_level
+from hasys.model.drbd_settings import list_required_settings
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
+from hasys.reconciler.replicas.volume_watch import ReplicaNotes, VolumeWatch, write_notes
+from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+from tests.support.lab.fake_drbd import FakeDrbd
+from tests.support.messages import has_message
+
+pytestmark = [pytest.mark.anyio, proves("D1")]
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+class Node:
+    """The node n1, which stores its reports at once. Its peer n2 has last served the volume."""
+
+    def __init__(self, directory: Path, version: int) -> None:
+        self.directory, self.drbd, self.cache = directory, FakeDrbd(directory / "drbd", version), ObjectCache()
+        self.admin, self.has_leader = DrbdAdmin(self.drbd.kernel), True
+        self.cache.level = cluster_level.REPLICA_COMPARISON
+        self.group = pb.Group(metadata={"name": "db"}, spec={"nodes": [{"name": "n1"}, {"name": "n2"}]})
+        self.group.status.copies["data"].CopyFrom(pb.Copies(system="uid", primary="n2"))
+        self.volume = pb.ReplicatedVolume(
+            metadata={"name": "data", "group": "db", "uid": "uid"}, spec={"drbd_resource": "r0", "device": "/dev/drbd0"}
+        )
+        self.volume.status.copies["n2"].volume.pulse = 10
+        self.watch = VolumeWatch("n1", self.cache, self.admin, directory, self._store, lambda: self.has_leader)
+
+    def _store(self, ref: Ref, status: pb.CopyStatus) -> None:
+        self.volume.status.copies["n1"].CopyFrom(status)
+
+    async def examine(self) -> str:
+        """Return why the replica would not be promoted."""
+        self.cache.apply(WatchBatch([(wrap(self.group), False), (wrap(self.volume), False)], synced=True))
+        refusal = await self.watch.find_refusal(self.volume)
+        await self.watch.examine_volumes()
+        return refusal
+
+    def explain_not_redundant(self) -> str:
+        return group_of(self.group, {Ref("ReplicatedVolume", "db", "data"): wrap(self.volume)}).divergence
+
+    def lose_peer(self) -> None:
+        self.drbd.set(state=self.drbd.searching, peer_role="Unknown", peer_disk="DUnknown")
+
+
+@pytest.fixture(params=[8, 9])
+def node(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
+    monkeypatch.setattr(drbd, "HOLD_DIRECTORY", str(tmp_path / "run"))
+    return Node(tmp_path, request.param)
+
+
+async def test_reverted_replica_is_neither_promoted_nor_connected_until_it_is_resolved(node: Node) -> None:
+    write_notes(node.directory, "uid", ReplicaNotes(pulse=3))
+    node.volume.status.copies["n1"].volume.pulse = 9
+    assert has_message(await node.examine(), "replicated_volume.reverted", node="n1")
+    assert node.drbd.calls == ["disconnect r0"]
+    assert has_message(node.explain_not_redundant(), "replicated_volume.reverted", node="n1")
+    node.volume.status.copies["n1"].volume.pulse = 9  # The leader keeps the highest one.
+    drbd.set_mark(drbd.resolved_revert_mark("r0"))
+    await node.examine()
+    assert node.volume.status.copies["n1"].volume.pulse > 9
+    assert not await node.examine()
+    assert not node.explain_not_redundant()
+
+
+async def test_standby_connects_to_a_lost_peer_only_after_that_has_compared_its_disk(node: Node) -> None:
+    node.lose_peer()
+    await node.examine()
+    assert not node.drbd.calls, "only the link has failed"
+    node.has_leader = False
+    await node.examine()
+    assert not (await node.admin.status("r0", "/dev/drbd0")).start_blocker(), "a failover remains possible"
+    node.has_leader = True
+    for pulse, calls in ((10, ["disconnect r0"]), (11, ["disconnect r0"]), (12, ["disconnect r0", "connect r0"])):
+        node.volume.status.copies["n2"].volume.pulse = pulse
+        await node.examine()
+        assert node.drbd.calls == calls
+    assert not node.admin.is_postponed("r0")
+
+
+async def test_standby_that_takes_over_connects_at_once(node: Node) -> None:
+    node.lose_peer()
+    node.has_leader = False
+    await node.examine()
+    node.drbd.set(role="Primary")
+    for _ in range(2):
+        await node.examine()
+    assert node.drbd.calls == ["disconnect r0", "connect r0"]
+
+
+@pytest.mark.parametrize(("primary", "blocks", "count"), [("n2", 8, 1), ("n1", 8, 0), ("n2", 0, 0)])
+async def test_split_brain_reports_the_writes_of_the_side_that_does_not_serve(
+    node: Node, primary: str, blocks: int, count: int
+) -> None:
+    node.lose_peer()
+    node.drbd.set(role="Primary", oos=blocks)
+    await node.examine()
+    node.group.status.copies["data"].primary = primary
+    node.drbd.set(role="Secondary", state="StandAlone")
+    for _ in range(2):
+        await node.examine()
+    entries = DivergenceIndex(node.directory).entries()
+    assert [(each.group, each.resources, 0 < each.since < each.found) for each in entries] == [
+        ("db", ("data",), True)
+    ] * count
+
+
+async def test_unsafe_settings_stop_a_new_volume_and_end_the_redundancy_of_an_existing_one(node: Node) -> None:
+    node.drbd.set(protocol="A")
+    stored = node.group.status.copies.pop("data")
+    assert has_message(await node.examine(), "drbd_settings.unsafe", settings="protocol C;")
+    node.group.status.copies["data"].CopyFrom(pb.Copies(system="uid", primary=stored.primary))
+    assert not await node.examine()
+    assert has_message(node.explain_not_redundant(), "drbd_settings.unsafe", settings="protocol C;")
+
+
+@pytest.mark.parametrize(
+    ("shown", "replicas", "required"),
+    [
+        ("", 2, []),
+        ("", 3, ["quorum majority"]),
+        ("quorum\t\t1;", 3, ["quorum majority"]),
+        ("quorum\t\tmajority;", 3, []),
+        ("after-sb-0pri\t\tdiscard-zero-changes;\n\tafter-sb-1pri\tconsensus;", 2, []),
+        (
+            "after-sb-0pri\t\tdiscard-zero-changes;\n\tafter-sb-1pri\tdiscard-secondary;",
+            2,
+            ["after-sb-1pri disconnect"],
+        ),
+    ],
+)
+def test_required_settings(shown: str, replicas: int, required: list[str]) -> None:
+    assert list_required_settings(shown, replicas) == required
+
+
+async def test_split_brain_is_reported_if_only_the_other_node_has_given_up(node: Node) -> None:
+    node.lose_peer()
+    node.drbd.set(oos=8)
+    await node.examine()
+    assert not DivergenceIndex(node.directory).entries()
+    node.volume.status.copies["n2"].state = STANDS_ALONE
+    await node.examine()
+    assert len(DivergenceIndex(node.directory).entries()) == 1
