@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 class DivergenceReporter:
     """Compares the node's records with the store again and again.
 
-    One report would not do: a new cluster generation can lack it.
+    One report would not do: a leader of 0.6.0 ignores it, and a new cluster generation can lack it.
     """
 
     def __init__(

@@ -183,7 +183,7 @@ class StoreClient:
         await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
 
     async def report_divergence(self, group: str, writes: Sequence[pb.DivergedWrites]) -> None:
-        """Add diverged writes to the status of a group. Raises ``HasysError``."""
+        """Add diverged writes to the status of a group. A leader of 0.6.0 ignores them. Raises ``HasysError``."""
         path, report = "/hasys.v1.Resources/Report", api_pb2.DivergenceReport(writes=writes)
         request = api_pb2.ReportRequest(node=self._node, divergences={group: report})
         await self._client.call(path, request, api_pb2.ReportResponse, POLICY_TIMEOUT_SECONDS, changes=True)
