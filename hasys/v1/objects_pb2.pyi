@@ -7323,7 +7323,7 @@ class UnfinishedCommand(_message.Message):
     group: _builtins.str
     """The group, which need not exist. Empty if the command concerns several."""
     command: _builtins.str
-    """For example "hasys module install"."""
+    """For example "hasys protect --module"."""
     remedy: _builtins.str
     """The command line that completes or undoes it."""
     host: _builtins.str
