@@ -28,7 +28,7 @@ def reduce_import_cost(arguments: Sequence[str]) -> None:
 def is_single_status(arguments: Sequence[str]) -> bool:
     """Return whether the command prints the status once. Scripts and monitoring systems run it all the time.
 
-    Other commands import eagerly, because an upgrade may replace their files while they wait or watch.
+    Other commands import eagerly, because a missing library must stop them before they change anything.
     """
     command = arguments[2:] if arguments and arguments[0] == "--context" else arguments
     return bool(command) and command[0] == "status" and not any(map(_WATCH_OPTION.match, command[1:]))

@@ -41,6 +41,9 @@ from hasys.node.creation.init_validation import (
     plan_cluster,
 )
 from hasys.node.creation.router_check import find_default_router
+lazy from hasys.api.schema.kinds import wrap  # Slow to import; the other prompts do not need it.
+lazy from hasys.api.schema.validation import check_object
+lazy from hasys.v1 import objects_pb2 as pb
 
 _NO_ARBITER = ArbiterOptions("")
 
@@ -411,10 +414,6 @@ def _prompt_first_group(members: Sequence[Member]) -> FirstGroup | None:
 
 def _validate_group(first_group: FirstGroup) -> FirstGroup:
     """Validate the group by the manifest rules and return it. Raise :class:`ConfigRefused` for the first error."""
-    from hasys.api.schema.kinds import wrap  # Slow to import; the other prompts do not need it.
-    from hasys.api.schema.validation import check_object
-    from hasys.v1 import objects_pb2 as pb
-
     group = pb.Group(metadata=pb.Metadata(name=first_group.name), spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1")]))
     address = pb.VirtualIP(metadata=pb.Metadata(name=f"{first_group.name}-ip", group=first_group.name))
     address.spec.address = first_group.address

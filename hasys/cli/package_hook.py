@@ -18,19 +18,16 @@ from hasys.reconciler.host.package_upgrades import PackageUpgrade
 from hasys.reconciler.upgrades.hook import VersionHook
 from hasys.resources.systemd_unit.upgrades.scripts import Wrappers
 from hasys.util.package_holds import find_frontend
+lazy from hasys.cli.output_translation import translate, warn  # Most runs print nothing, and each one delays dpkg.
 
 _ACTION_VARIABLE = "DPKG_HOOK_ACTION"
 
 
 def _print(message: str) -> None:
-    from hasys.cli.output_translation import warn  # Most runs print nothing, and each one delays dpkg.
-
     warn(concat("hasys: ", message))
 
 
 def _translate(message: str) -> str:
-    from hasys.cli.output_translation import translate
-
     return translate(concat("hasys: ", message), err=True)
 
 

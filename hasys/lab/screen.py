@@ -4,17 +4,16 @@ import sys
 import time
 from collections.abc import Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING
 
 import click
+lazy from rich.console import Group, RenderableType
+lazy from rich.live import Live
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 from hasys.lab.feed import Status, StatusFeed, brief
 from hasys.lab.instruments import Instrument
 from hasys.lab.records import Question
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-    from rich.live import Live
 
 _CELL_SECONDS = 0.2
 """The time that one cell of the client's timeline covers."""
@@ -71,8 +70,6 @@ class Terminal(Screen):
         self._live = self._start_live()
 
     def _start_live(self) -> Live:
-        from rich.live import Live
-
         live = Live(get_renderable=self._render, refresh_per_second=8)
         live.start()
         return live
@@ -93,9 +90,6 @@ class Terminal(Screen):
         self._probe = probe
 
     def _render(self) -> RenderableType:
-        from rich.console import Group
-        from rich.text import Text
-
         parts: list[RenderableType] = []
         status = self._feed.latest if self._feed else None
         if status is not None:
@@ -112,8 +106,6 @@ _STYLES = {
 
 
 def _status_table(status: Status) -> RenderableType:
-    from rich.table import Table
-
     table = Table(title=f"cluster {status['cluster']['name']}, leader {status['cluster'].get('leader') or '-'}")
     groups: Sequence[Status] = status["groups"]
     for column in ("node", "state", *(f"group {g['name']}" for g in groups), "resources"):
@@ -135,8 +127,6 @@ def _styled(state: str) -> str:
 
 def _timeline(probe: Instrument) -> RenderableType:
     """Draw the client's last seconds. A cell is green if all its requests were answered, and red if none was."""
-    from rich.text import Text
-
     end = time.monotonic() - _CELL_SECONDS
     text = Text("client  ")
     for share in answered_share(

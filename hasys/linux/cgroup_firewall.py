@@ -11,6 +11,7 @@ import struct
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
 from ipaddress import IPv4Address, IPv6Address
+lazy import ctypes  # It costs memory.
 
 from hasys.linux import cgroup
 from hasys.linux.netlink import Netlink, Request, attributes
@@ -105,8 +106,6 @@ def list_sockets(kernel: Netlink, protocol: int, states: int = 0xFFFFFFFF) -> It
 
 
 def _load_filter(interface_offset: int) -> int:
-    import ctypes  # imported lazily because it costs memory
-
     instructions = (
         (0x61, 0x12, interface_offset, 0),  # r2 = the packet's interface
         (0xB7, 0x00, 0, 1),  # r0 = accept

@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
+lazy import ctypes  # It costs memory.
 
 from hasys.linux.syscalls import call_libc
 
@@ -88,8 +89,6 @@ class Notifier(ABC):
         return writes, has_overflowed
 
     def _mark(self, flags: int, mask: int, directory: int, path: bytes) -> None:
-        import ctypes  # imported lazily because it costs memory
-
         call_libc("fanotify_mark", self._descriptor, flags, ctypes.c_uint64(mask), directory, path)
 
 

@@ -10,6 +10,7 @@ import re
 import struct
 from contextlib import suppress
 from pathlib import Path
+lazy import ctypes  # It costs memory.
 
 from hasys.linux.syscalls import call_libc
 
@@ -43,8 +44,6 @@ def find_creator(path: str, since: float) -> int:
 
 
 def _read_birth_time(path: str) -> float:
-    import ctypes  # imported lazily because it costs memory
-
     buffer = ctypes.create_string_buffer(_STATX.size)
     call_libc("statx", _AT_FDCWD, os.fsencode(path), _AT_SYMLINK_NOFOLLOW, _STATX_BTIME, buffer)
     mask, seconds, nanoseconds = _STATX.unpack(buffer)
@@ -53,8 +52,6 @@ def _read_birth_time(path: str) -> float:
 
 def _find_first_frame(descriptor: int) -> int:
     """Return the page frame that caches the start of a file, or 0 if there is none."""
-    import ctypes
-
     map_file = ctypes.CDLL(None).mmap
     map_file.restype, map_file.argtypes = ctypes.c_long, [ctypes.c_long] * 6
     if (address := map_file(0, mmap.PAGESIZE, mmap.PROT_READ, mmap.MAP_SHARED, descriptor, 0)) == -1:

@@ -13,7 +13,6 @@ import signal
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -37,9 +36,7 @@ from hasys.resources.kind_registration import Implementation, ServiceKey
 from hasys.resources.role_scripts import RoleScripts
 from hasys.util.async_commands import run_abandonable
 from hasys.v1 import objects_pb2
-
-if TYPE_CHECKING:
-    from hasys.resources.registry import DriverFactory
+lazy from hasys.resources.registry import DriverFactory
 
 GET_ROLE_SCRIPTS: ServiceKey[Callable[[objects_pb2.CommandStep], RoleScripts]] = ServiceKey()
 """Returns this node's runner for the scripts of a Command that has ``standby``."""

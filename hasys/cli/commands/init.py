@@ -44,6 +44,7 @@ from hasys.node.doctor.host_checks import require_supported_machine
 from hasys.node.membership.join_server_launcher import load_local_member
 from hasys.util import systemd
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
+lazy from hasys.node.creation import init_undo
 
 _POLICY_NOTICES = {
     SAFE: msg("cli_init.policy_safe", "the groups of a lost node do not fail over automatically"),
@@ -337,8 +338,6 @@ def _parse_detection(interval: str | None, misses: int | None) -> Detection | No
 
 
 def _undo(cluster_dir: Path | None, yes: bool) -> None:
-    from hasys.node.creation import init_undo
-
     config = load_local_member(cluster_dir) if cluster_dir else load_local_config()
     init_undo.check_cluster_unused(config)
     if not yes:

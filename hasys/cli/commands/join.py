@@ -25,6 +25,7 @@ from hasys.node.membership.join_summary import describe_member, wait_for_cluster
 from hasys.node.shared_witness import installation
 from hasys.node.shared_witness.registry import Registry
 from hasys.util import grpc_event_loop, systemd
+lazy from hasys.node.certificates.ca_distribution import fetch_ca
 
 
 @click.command()
@@ -104,8 +105,6 @@ def _report_arbiter_sharing(config: NodeConfig) -> None:
 
 def _copy_ca_key(config: NodeConfig, inviter: str) -> None:
     """Copy the CA key from the member with the address ``inviter``. A failure does not prevent the join."""
-    from hasys.node.certificates.ca_distribution import fetch_ca
-
     try:
         source = grpc_event_loop.run(
             fetch_ca(config, [member for member in config.members if inviter in member.addresses])

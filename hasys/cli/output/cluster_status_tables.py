@@ -54,7 +54,6 @@ _BOUND_NOTE = msg(
 )
 PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
 _FEATURE_NOTES, _FEATURE_PROBLEMS = tuple(find_all(GROUP_NOTES)), tuple(find_all(GROUP_PROBLEMS))
-"""They are imported now, because an upgrade may replace the files while a command watches the status."""
 
 
 def process_row(process: mpb.OwnProcess) -> list[str]:

@@ -8,7 +8,6 @@ import os
 import stat
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from hashlib import blake2b
-from types import MappingProxyType
 
 from hasys.directories.protocol.changes import (
     ROOT,
@@ -126,7 +125,7 @@ class VirtualRoot:
         directory: ObjectId,
         names: Iterable[bytes] | None = None,
         depth: DigestDepth = DigestDepth.NONE,
-        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
+        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = frozendict(),
     ) -> Sequence[DirEntry]:
         if directory == STAGING:
             return [entry for disk in self._disks for entry in disk.entries(STAGING)]

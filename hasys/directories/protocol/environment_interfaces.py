@@ -7,14 +7,12 @@ operation fails, the callback is not invoked. The implementation calls :meth:`Pr
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.storage_interfaces import ObjectStore
 from hasys.model.in_sync_set import Change, CopySet, ReplicaMetadata
-
-if TYPE_CHECKING:
-    from hasys.directories.protocol.messages import ToReceiver
+lazy from hasys.directories.protocol.messages import ToReceiver
 
 type Callback = Callable[[], None]
 type Buffer = bytes | bytearray | memoryview

@@ -7,7 +7,6 @@ calls come from one thread, and all callbacks run in that thread.
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from types import MappingProxyType
 from typing import Protocol
 
 from hasys.directories.protocol.changes import Attributes, Change, ObjectId
@@ -166,7 +165,7 @@ class ObjectStore(Protocol):
         directory: ObjectId,
         names: Iterable[bytes] | None = None,
         depth: DigestDepth = DigestDepth.NONE,
-        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
+        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = frozendict(),
     ) -> Sequence[DirEntry]:
         """Return the entries with these names, or all entries of the directory.
 

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import groupby
 from stat import S_ISDIR, S_ISREG
-from typing import TYPE_CHECKING
 
 from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.changes import ROOT, Change, ObjectId
@@ -41,10 +40,8 @@ from hasys.directories.protocol.storage_interfaces import (
     DirEntry,
     ObjectStore,
 )
-
-if TYPE_CHECKING:
-    from hasys.directories.protocol.change_stream import ChangeStream
-    from hasys.directories.protocol.connected_replica_state import Peer
+lazy from hasys.directories.protocol.change_stream import ChangeStream
+lazy from hasys.directories.protocol.connected_replica_state import Peer
 
 MAX_NAMED_PATHS = 5
 MAX_UNANSWERED = 4

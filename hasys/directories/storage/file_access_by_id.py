@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager, suppress
 from functools import partial
 from hashlib import blake2b
-from types import MappingProxyType
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.create_remove_rename import (
@@ -179,7 +178,7 @@ class DiskStore:
         directory: ObjectId,
         names: Iterable[bytes] | None = None,
         depth: DigestDepth = DigestDepth.NONE,
-        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
+        adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = frozendict(),
     ) -> Sequence[DirEntry]:
         selected = self.list_names(directory) if names is None else names
         parent = self._require_node(directory)

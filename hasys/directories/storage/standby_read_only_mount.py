@@ -24,6 +24,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.mount_table import Mount
 from hasys.model.protected_paths import check_replicable_path, is_within
+lazy from hasys.directories.storage.subvolumes import find_subvolume  # Few nodes need it.
 
 _READONLY, _NOSUID, _NODEV, _NOEXEC = 1, 2, 4, 8
 _DETACH, _NOFOLLOW = 2, 8
@@ -222,8 +223,6 @@ def check_replicable(path: str, own_paths: Iterable[str] = (), *, ignore_own_mou
 
 
 def _check_subvolumes(path: str) -> None:
-    from hasys.directories.storage.subvolumes import find_subvolume  # Few nodes need it.
-
     try:
         subvolume = find_subvolume(path)
     except OSError as error:

@@ -23,6 +23,8 @@ from hasys.util import systemd
 from hasys.util.files import read_or_empty
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import wait_until
+lazy from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in  # The drivers are slow to load.
+lazy from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 
 _REPLICAS_CGROUP = "copies"
 """The cgroup of the processes that keep replicas up to date. They keep running when the node stops."""
@@ -65,10 +67,6 @@ def _is_idle(entry: PlanEntry) -> bool:
 
 def _remove_service_drop_ins(config: NodeConfig) -> None:
     """Remove the drop-ins that make a start depend on this node's agent, and that turn ``Restart=`` off."""
-    # Every command that installs a node imports this module, and the drivers are slow to load.
-    from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in
-    from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
-
     mark = f"\nBefore=hasys-{config.instance}.service\n".encode()
     if files := [file for file in systemd.RUNTIME_DIR.glob(f"*.d/{DROP_IN_NAME}") if mark in read_or_empty(file)]:
         for file in files:

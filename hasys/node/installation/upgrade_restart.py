@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import hasys
 from hasys.api.schema.max_supported_cluster_level import LEVEL
@@ -39,9 +38,8 @@ from hasys.util.role_lock import ProcessIdentity, RoleLock
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-
-if TYPE_CHECKING:
-    from hasys.api.client import Client
+lazy from hasys.api.client import Client, from_node_config
+lazy from hasys.api.schema.protobuf_time_conversion import timing_of
 
 TURN_SECONDS = 15.0
 """The length of the time slot in which one member may begin a restart. The next member's turn follows."""
@@ -315,7 +313,6 @@ def _measure_guard_startup_time() -> float:
 
 def _query_cluster[Result](config: NodeConfig, query: Callable[[Client], Awaitable[Result]]) -> Result:
     """Run ``query`` with a client that has the member's settings and a short timeout, and return its result."""
-    from hasys.api.client import Client, from_node_config
 
     async def connect_and_run() -> Result:
         async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
@@ -338,8 +335,6 @@ def fetch_members(config: NodeConfig) -> Sequence[api.MemberView]:
 
 def _fetch_lease_ttl(config: NodeConfig, cluster: str) -> float:
     """Return the lease TTL from the ``Cluster`` object. node.yaml has only the value that the cluster began with."""
-    from hasys.api.schema.protobuf_time_conversion import timing_of
-
     return timing_of(_query_cluster(config, lambda client: client.get("Cluster", cluster)).cluster.spec).ttl
 
 

@@ -19,6 +19,12 @@ from hasys.util import grpc_event_loop
 from hasys.util.role_lock import RoleLock
 from hasys.workflows.membership.members import evacuate_and_remove
 from hasys.workflows.progress import ProgressCallback
+lazy from hasys.api.client import Client, load_context
+lazy from hasys.api.client.context import from_node_config, targets_of
+lazy from hasys.api.schema.errors import NotAMember
+lazy from hasys.node.certificates.ca_distribution import survey_servers
+lazy from hasys.store.log.connections import TlsContexts
+lazy from hasys.store.log.former_members import reports_removal
 
 MEMBERSHIP_QUERY_SECONDS = 3.0
 
@@ -39,10 +45,6 @@ def check_quarantine_empty(config: NodeConfig) -> None:
 
 async def was_removed(config: NodeConfig, timeout: float = MEMBERSHIP_QUERY_SECONDS) -> bool:
     """Return whether the cluster reports that this node is no longer a member. Without a response, return False."""
-    from hasys.api.client import Client
-    from hasys.api.client.context import from_node_config, targets_of
-    from hasys.api.schema.errors import NotAMember
-
     # The server of a removed node only reports that it is unavailable, so the other voters are queried.
     servers = targets_of(member for member in config.voters if member.name != config.name)
     if not servers:
@@ -57,9 +59,6 @@ async def was_removed(config: NodeConfig, timeout: float = MEMBERSHIP_QUERY_SECO
 
 async def _is_refused_by_stores(config: NodeConfig, timeout: float) -> bool:
     """Ask on the consensus ports, which, unlike the API, also respond to a machine whose CA has been replaced."""
-    from hasys.store.log.connections import TlsContexts
-    from hasys.store.log.former_members import reports_removal
-
     if not config.me.has_store:  # The consensus port refuses every observer without a store.
         return False
     try:
@@ -109,16 +108,11 @@ def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
 
 async def _is_ca_on_another_server(config: NodeConfig) -> bool:
     """Return whether this machine has the CA key and another server confirms that it has the key too."""
-    from hasys.node.certificates.ca_distribution import survey_servers
-
     return find_local_ca(config) is not None and bool((await survey_servers(config)).holders)
 
 
 async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
     """Drain this node and remove its membership. If either step fails, undrain the node again."""
-    from hasys.api.client import Client, load_context
-    from hasys.api.schema.errors import NotAMember
-
     name, settings = config.name, config.path.parent.parent / "client" / "client.yaml"
     client_context = load_context(settings)
     if client_context.certificate.resolve() == config.certificate.resolve():

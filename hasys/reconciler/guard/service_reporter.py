@@ -3,7 +3,6 @@
 import logging
 from collections.abc import Callable, Collection, Mapping, Set
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -16,9 +15,7 @@ from hasys.model.farm_names import farm_of, is_instance
 from hasys.model.network_faults import FaultLevel, InterfaceFault, bgp_interface
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.components import Components
+lazy from hasys.reconciler.components import Components
 
 log = logging.getLogger(__name__)
 

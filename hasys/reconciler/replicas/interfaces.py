@@ -1,18 +1,13 @@
 """The interface to data replicas, which keep replicating while their group runs on another node."""
 
-from typing import TYPE_CHECKING
-
 from hasys.api.schema.kinds import Resource, resource_kind
 from hasys.model.errors import Refused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.resources.kind_registration import ServiceKey
 from hasys.resources.postgresql.interfaces import ReplicaStatus
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
-    from hasys.reconciler.replicas.postgresql.manager import PostgresReplicaManager
-
+lazy from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
+lazy from hasys.reconciler.replicas.postgresql.manager import PostgresReplicaManager
 
 DATABASE_REPLICAS: ServiceKey[PostgresReplicaManager] = ServiceKey()
 DIRECTORY_REPLICAS: ServiceKey[DirectoryReplicaManager] = ServiceKey()

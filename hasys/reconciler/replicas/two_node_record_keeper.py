@@ -7,7 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import anyio
 from anyio import to_thread
@@ -36,9 +36,7 @@ from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas import standalone_flag, two_node_record_file
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.components import Components
+lazy from hasys.reconciler.components import Components
 
 log = logging.getLogger(__name__)
 

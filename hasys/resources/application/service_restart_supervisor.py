@@ -3,7 +3,6 @@
 import hashlib
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import anyio
 from google.protobuf.message import Message
@@ -26,11 +25,9 @@ from hasys.resources.driver import (
     TemporaryError,
 )
 from hasys.v1 import objects_pb2
-
-if TYPE_CHECKING:
-    from hasys.resources.application.migration import Migrator, Move
-    from hasys.resources.application.quiescer import Quiescer
-    from hasys.resources.kind_registration import StartGate
+lazy from hasys.resources.application.migration import Migrator, Move
+lazy from hasys.resources.application.quiescer import Quiescer
+lazy from hasys.resources.kind_registration import StartGate
 
 MIN_WORKER_PAUSE_SECONDS = 1.0
 STABLE_RUN_SECONDS = 60.0

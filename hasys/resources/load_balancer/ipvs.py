@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from anyio import to_thread
+lazy import pyroute2
 
 from hasys.model.coded_messages import msg
 from hasys.model.value_class import value_class
@@ -228,8 +229,6 @@ def _set_sysctl(name: str, value: str) -> bool:
 
 
 def _call_with_client(function: Any, *args: Any) -> Any:
-    import pyroute2
-
     try:
         with closing(pyroute2.IPVS()) as client:
             return function(client, *args)

@@ -2,7 +2,6 @@
 
 import functools
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import load_balancer
 from hasys.resources.driver import Driver, DriverContext
@@ -13,9 +12,7 @@ from hasys.resources.kind_registration import (
 from hasys.resources.load_balancer.driver import LoadBalancerDriver, ServerCheck
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.resources.registry import DriverFactory
+lazy from hasys.resources.registry import DriverFactory
 
 IPVS: ServiceKey[Ipvs] = ServiceKey()
 CREATE_SERVER_CHECK: ServiceKey[Callable[[pb.LoadBalancer, pb.RealServer], ServerCheck]] = ServiceKey()

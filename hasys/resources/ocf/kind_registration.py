@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.ocf_resource import KIND, STORAGE_AGENTS, instance_name, is_process_agent, is_standard_agent
 from hasys.comparison.requirements import Invocation, Requirements
@@ -23,9 +22,7 @@ from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.resources.ocf_promotable.driver import PromotableDriver
 from hasys.resources.ocf_promotable.instance import Instance
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.resources.registry import DriverFactory
+lazy from hasys.resources.registry import DriverFactory
 
 GET_INSTANCE: ServiceKey[Callable[[pb.OcfResource], Instance]] = ServiceKey()
 """Returns this node's instance of a promotable resource."""

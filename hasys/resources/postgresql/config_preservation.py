@@ -8,7 +8,6 @@ import os
 import shutil
 import stat
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from hasys.util.files import (
     is_directory,
@@ -19,9 +18,7 @@ from hasys.util.files import (
     replace_symlink,
     sync_directory,
 )
-
-if TYPE_CHECKING:
-    from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+lazy from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 
 _PATTERNS = ("PG_VERSION", "*.conf", "conf.d", "conf.d/*", "*.crt", "*.key", "*.pem")
 _REPLACED = ("postgresql.auto.conf", "zz-hasys.conf")

@@ -3,7 +3,6 @@
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -11,9 +10,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
-
-if TYPE_CHECKING:
-    from hasys.resources.postgresql.replica_context import ReplicaContext
+lazy from hasys.resources.postgresql.replica_context import ReplicaContext
 
 STOP_TIMEOUT_SECONDS = 60.0
 """The timeout for the preceding checkpoint, and for the shutdown."""

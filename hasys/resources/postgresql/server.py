@@ -8,7 +8,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from types import MappingProxyType
 
 import anyio
 
@@ -222,7 +221,7 @@ class PostgresServer:
         if self._process is not None:
             self._process.signal(signal.SIGHUP)
 
-    async def start(self, settings: Mapping[str, str] = MappingProxyType({})) -> None:
+    async def start(self, settings: Mapping[str, str] = frozendict()) -> None:
         """Start the server with ``settings`` that override every file.
 
         Use :meth:`wait_until_ready` to see it come up.

@@ -15,7 +15,6 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from hasys.linux import procfs
@@ -356,7 +355,7 @@ class ManagedConfig:
             self._write(file, texts[file])
         return bool(changed) or has_new_command
 
-    def refresh(self, has_certificate: bool, user_values: Mapping[str, str] = MappingProxyType({})) -> bool:
+    def refresh(self, has_certificate: bool, user_values: Mapping[str, str] = frozendict()) -> bool:
         """Update the files of a running server, and return whether it must reload them.
 
         Raise ``OSError`` on failure.

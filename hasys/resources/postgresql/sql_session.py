@@ -6,6 +6,7 @@ The client library is imported when the first replica runs, so an agent without 
 from typing import Any
 
 import anyio
+lazy import asyncpg
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -56,19 +57,12 @@ class QueryFailed(HasysError):
         """Whether the server may be serving other clients despite this error."""
 
 
-def _asyncpg() -> Any:
-    import asyncpg
-
-    return asyncpg
-
-
 def _error_types() -> tuple[type[Exception], ...]:
     """Return the exceptions that a query can raise.
 
     ``InternalClientError`` occurs when the server announces its shutdown while the next query is in flight.
     """
-    library = _asyncpg()
-    return OSError, TimeoutError, library.PostgresError, library.InterfaceError, library.InternalClientError
+    return OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError
 
 
 class Session:
@@ -125,13 +119,13 @@ class Session:
             return
         try:
             self._connection = await self._connect(self._database or DATABASE)
-        except _asyncpg().PostgresError as e:
+        except asyncpg.PostgresError as e:
             if self._database or e.sqlstate not in _NO_DATABASE_SQLSTATES:
                 raise
             self._connection = await self._connect(FALLBACK_DATABASE)
 
     async def _connect(self, database: str) -> Any:
-        return await _asyncpg().connect(
+        return await asyncpg.connect(
             host=str(self._cluster.socket_dir),
             port=self._cluster.port,
             user=self.role,

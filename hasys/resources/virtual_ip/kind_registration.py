@@ -2,7 +2,6 @@
 
 import functools
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import virtual_ip
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
@@ -24,9 +23,7 @@ from hasys.resources.virtual_ip.bgp_status import BgpStatus
 from hasys.resources.virtual_ip.driver import ClaimWatcher, VirtualIPDriver
 from hasys.resources.virtual_ip.farm_driver import FarmInstanceIP, FarmSettings
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.resources.registry import DriverFactory
+lazy from hasys.resources.registry import DriverFactory
 
 
 @value_class

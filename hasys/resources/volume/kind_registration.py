@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import replicated_volume, shared_disk
 from hasys.linux.disks.luns import luns_of
@@ -21,9 +20,7 @@ from hasys.resources.volume.reservation import DiskReservation
 from hasys.resources.volume.reservation_rules import describe_foreign_key, online_nodes
 from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.resources.registry import DriverFactory
+lazy from hasys.resources.registry import DriverFactory
 
 DRBD: ServiceKey[DrbdAdmin] = ServiceKey()
 GET_RECORD: ServiceKey[Callable[[pb.ReplicatedVolume], VolumeRecordStore]] = ServiceKey()

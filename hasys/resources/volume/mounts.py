@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import anyio
 
@@ -27,9 +27,7 @@ from hasys.model.mount_table import Mount
 from hasys.resources.volume.path_watch import PathWatch
 from hasys.util.async_commands import CommandRunner
 from hasys.util.commands import UNTIL_STALLED, CommandHung, IdleTimeout
-
-if TYPE_CHECKING:
-    from hasys.linux.disks.reservation import Reply
+lazy from hasys.linux.disks.reservation import Reply
 
 log = logging.getLogger(__name__)
 

@@ -52,6 +52,7 @@ from hasys.workflows.installation.modules import (
     select_nodes_and_saved_values,
     validate_plan,
 )
+lazy from hasys.cli.commands.module.module_test import run_tests  # only this command needs the lab
 
 
 def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -295,8 +296,6 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
         )
     if not times or not tests:
         return 0
-    from hasys.cli.commands.module.module_test import run_tests  # only this command needs the lab
-
     source = name if name in builtin.builtin_modules() else str(Path(name).resolve())
     return run_tests(definition, source, [replace(test, set={**test.set, **explicit}) for test in tests], times)
 

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import anyio
 
@@ -19,9 +19,7 @@ from hasys.model.snapshots import Snapshot
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.resources.kind_registration import ServiceKey
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.resources.postgresql.replica import PostgresReplica
+lazy from hasys.resources.postgresql.replica import PostgresReplica
 
 STEP_KIND = "Backup"
 

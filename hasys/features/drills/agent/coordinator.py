@@ -15,7 +15,6 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import anyio
 from anyio import to_thread
@@ -46,10 +45,8 @@ from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.resources.postgresql.replica import PostgresReplica
-    from hasys.resources.postgresql.standby_backup_session import BaseBackup
+lazy from hasys.resources.postgresql.replica import PostgresReplica
+lazy from hasys.resources.postgresql.standby_backup_session import BaseBackup
 
 log = logging.getLogger(__name__)
 

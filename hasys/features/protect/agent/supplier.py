@@ -7,7 +7,6 @@ import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -22,9 +21,7 @@ from hasys.resources.systemd_unit.upgrades.scope import find_scope, has_failed_e
 from hasys.util.async_commands import run_abandonable
 from hasys.util.offers import LIFETIME_SECONDS
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.components import Components
+lazy from hasys.reconciler.components import Components
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps import service_steps
 from hasys.cli.cluster_connection import run_with_client
@@ -22,9 +21,7 @@ from hasys.model.service_protection import DataDisk, Findings, ServiceProfile
 from hasys.node.programs import show_unit
 from hasys.workflows.installation.preflight import check_reservations
 from hasys.workflows.node_calls import call_step
-
-if TYPE_CHECKING:
-    from hasys.api.client import Client
+lazy from hasys.api.client import Client
 
 DISK, DIRECTORY = "data=disk", "data=directory"
 """The arguments of ``--set`` that also apply without a module."""

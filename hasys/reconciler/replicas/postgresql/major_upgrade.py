@@ -2,7 +2,6 @@
 
 import logging
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -23,9 +22,7 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.upgrade import catalog_facts, checks, locations, new_instance, old_instance, rehearsal
 from hasys.resources.postgresql.upgrade.switch import VersionSwitch
 from hasys.util.async_commands import run_abandonable
-
-if TYPE_CHECKING:
-    from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresContext
+lazy from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresContext
 
 log = logging.getLogger(__name__)
 

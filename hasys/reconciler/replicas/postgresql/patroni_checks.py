@@ -8,7 +8,6 @@ import json
 import logging
 import sys
 from dataclasses import asdict
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -19,9 +18,7 @@ from hasys.resources.application.output_files import REPLICA_GROUP_PREFIX
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.postgresql.patroni_checks import DEFAULT_PORT, EndpointSettings
 from hasys.util.files import PUBLIC_MODE, replace_file
-
-if TYPE_CHECKING:
-    from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresContext
+lazy from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresContext
 
 log = logging.getLogger(__name__)
 

@@ -14,7 +14,6 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -45,9 +44,7 @@ from hasys.resources.postgresql.configuration.sharing_state import SharingState,
 from hasys.resources.postgresql.configuration.syntax import with_values
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.sql_session import Session
-
-if TYPE_CHECKING:
-    from hasys.resources.postgresql.replica_context import ReplicaContext
+lazy from hasys.resources.postgresql.replica_context import ReplicaContext
 
 log = logging.getLogger(__name__)
 

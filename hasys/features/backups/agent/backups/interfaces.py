@@ -3,15 +3,13 @@
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from hasys.model.snapshots import SCHEDULED, Snapshot
 from hasys.resources.kind_registration import ServiceKey
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.features.backups.agent.backups.service import BackupService
-    from hasys.features.backups.restic.repository import Repository
+lazy from hasys.features.backups.agent.backups.service import BackupService
+lazy from hasys.features.backups.restic.repository import Repository
 
 BACKUPS: ServiceKey[BackupService] = ServiceKey()
 

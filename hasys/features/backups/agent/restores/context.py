@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import anyio
 from anyio import to_thread
@@ -22,9 +22,7 @@ from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.reconciler.state_sender_base import RETRY_SECONDS
 from hasys.util.async_commands import run_abandonable
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.components import Components
+lazy from hasys.reconciler.components import Components
 
 log = logging.getLogger(__name__)
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 import anyio
 
@@ -41,9 +41,7 @@ from hasys.resources.driver import State
 from hasys.resources.replicated_directory.restore_marker import read_marker, read_stamp, write_marker
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.replicas.postgresql.manager import ManagedReplica
+lazy from hasys.reconciler.replicas.postgresql.manager import ManagedReplica
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,6 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 import anyio
 
@@ -42,9 +41,7 @@ from hasys.model.snapshots import UNDO
 from hasys.resources.replicated_directory.kind_registration import GET_RESTORE_GATE
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.components import Components
+lazy from hasys.reconciler.components import Components
 
 CLEANUP_SECONDS = 30.0
 UNUSED_SECONDS = 3600.0

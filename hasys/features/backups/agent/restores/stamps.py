@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from hashlib import sha256
-from typing import TYPE_CHECKING
 
 from hasys.api.schema.group_backups import owner_of
 from hasys.features.backups.agent.restores.context import RestoreContext
@@ -13,9 +12,7 @@ from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.replicas.interfaces import DATABASE_REPLICAS
 from hasys.resources.replicated_directory.restore_marker import write_stamp
 from hasys.v1 import objects_pb2 as pb
-
-if TYPE_CHECKING:
-    from hasys.reconciler.replicas.postgresql.manager import ManagedReplica
+lazy from hasys.reconciler.replicas.postgresql.manager import ManagedReplica
 
 
 def are_mixed(scope: str, files: Stamp, database: DatabaseStamp, timeline: int) -> bool:

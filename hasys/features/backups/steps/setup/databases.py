@@ -17,13 +17,12 @@ from hasys.model.errors import Refused
 from hasys.util import backup_secrets
 from hasys.util.backup_secrets import CA, DATABASE_PASSPHRASE, PASSPHRASE, REPOSITORY
 from hasys.util.files import read_or_empty, replace_file
+lazy from hasys.resources.postgresql.local_instance_discovery import find_cluster  # Slow to import.
 
 _KEY_ROUNDS = 600_000
 
 
 def prepare_database(node: NodeConfig, secrets: str, cluster: str, config: str) -> None:
-    from hasys.resources.postgresql.local_instance_discovery import find_cluster  # Slow to import.
-
     files, user = backup_secrets.read_set(node.path, secrets), pwd.getpwnam(find_cluster(cluster).user)
     if config:
         _write_config(Path(config), files, user.pw_gid)
