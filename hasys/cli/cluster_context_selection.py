@@ -72,19 +72,13 @@ def require_context_path() -> Path:
             raise NoClusterConfigured(
                 msg(
                     "context.no_cluster",
-                    "{path}: no such file; this machine is not in a cluster. Create one with 'hasys init', "
-                    "join one with 'hasys join TOKEN', or select a remote cluster with --context FILE (its "
-                    "client.yaml)",
-                    path=path,
+                    t"{path}: no such file; this machine is not in a cluster. Create one with 'hasys init', "
+                    t"join one with 'hasys join TOKEN', or select a remote cluster with --context FILE (its "
+                    t"client.yaml)",
                 )
             )
         raise ConfigRefused(
-            msg(
-                "context.not_selected",
-                "{path}: no such file; select a cluster: export HASYS_CONTEXT={suggestion}",
-                path=path,
-                suggestion=suggestion,
-            )
+            msg("context.not_selected", t"{path}: no such file; select a cluster: export HASYS_CONTEXT={suggestion}")
         )
     return path
 

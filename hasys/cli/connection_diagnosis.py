@@ -123,8 +123,7 @@ def _probe_server(target: str, tls_context: ssl.SSLContext) -> str:
 def _rejection_message(reason: str) -> str:
     return msg(
         "cli_connection.certificate_rejected",
-        "it rejects the client certificate ({reason}); its clock may be wrong, or its CA may have been replaced",
-        reason=reason,
+        t"it rejects the client certificate ({reason}); its clock may be wrong, or its CA may have been replaced",
     )
 
 

@@ -21,11 +21,7 @@ differences_yes_option = click.option(
 def format_warning(group: str, node: str, summary: str) -> str:
     """Return the warning about moving a group to a node that differs."""
     return msg(
-        "cli_move.differences",
-        "warning: {group} may not work on {node}: {summary}; see 'hasys doctor diff {group}'",
-        group=group,
-        node=node,
-        summary=summary,
+        "cli_move.differences", t"warning: {group} may not work on {node}: {summary}; see 'hasys doctor diff {group}'"
     )
 
 

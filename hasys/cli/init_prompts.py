@@ -233,9 +233,7 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
         validate_name,
         default_name,
     )
-    member = _prompt_until_valid(
-        msg("init_prompt.address", "Address of {name} (IP, or IP:PORT)", name=name), parse_address
-    )
+    member = _prompt_until_valid(msg("init_prompt.address", t"Address of {name} (IP, or IP:PORT)"), parse_address)
     if len(member.addresses) > 1:
         return member
 
@@ -248,17 +246,13 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
     def validate_addresses(candidate: Member) -> Member:
         if len(set(candidate.addresses)) != len(candidate.addresses):
             raise ConfigRefused(
-                msg(
-                    "init_prompt.duplicate_address",
-                    "{name}: duplicate address; enter one address per network",
-                    name=name,
-                )
+                msg("init_prompt.duplicate_address", t"{name}: duplicate address; enter one address per network")
             )
         check_members([*others, candidate])
         return candidate
 
     return _prompt_until_valid(
-        msg("init_prompt.second_address", "Address of {name} on the second network, for heartbeats", name=name),
+        msg("init_prompt.second_address", t"Address of {name} on the second network, for heartbeats"),
         parse_second_address,
         "none",
     )
@@ -448,17 +442,15 @@ def _print_summary(plan: ClusterPlan, out: Path, first_group: FirstGroup | None)
         "\n" + msg("init_prompt.summary", "Cluster {cluster}, to be written to {path}:", cluster=plan.cluster, path=out)
     )
     for member in plan.members:
-        port = msg("init_prompt.summary_port", " port {api_port}", api_port=member.api_port)
+        port = msg("init_prompt.summary_port", t" port {member.api_port}")
         print_message(f"  {member.role.lower():8} {member.name:12} {', '.join(member.addresses)}" + port)
     print_message(
-        msg("init_prompt.summary_profile", "  profile  {profile}", profile=plan.profile)
-        + (msg("init_prompt.summary_policy", ", policy {policy}", policy=plan.policy) if plan.policy else "")
+        msg("init_prompt.summary_profile", t"  profile  {plan.profile}")
+        + (msg("init_prompt.summary_policy", t", policy {plan.policy}") if plan.policy else "")
     )
     if first_group:
         interface_note = (
-            msg("init_prompt.summary_interface", " on {interface}", interface=first_group.interface)
-            if first_group.interface
-            else ""
+            msg("init_prompt.summary_interface", t" on {first_group.interface}") if first_group.interface else ""
         )
         print_message(
             msg(

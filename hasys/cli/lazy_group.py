@@ -285,11 +285,9 @@ def _format_click_error(error: click.ClickException) -> str:
         return error.format_message()
     hint = error.param_hint or (error.param.get_error_hint(error.ctx) if error.param else None)
     if not hint:
-        return msg("cli.invalid_value", "Invalid value: {message}", message=error.message)
+        return msg("cli.invalid_value", t"Invalid value: {error.message}")
     parameter = hint if isinstance(hint, str) else " / ".join(map(repr, hint))
-    return msg(
-        "cli.invalid_parameter", "Invalid value for {parameter}: {message}", parameter=parameter, message=error.message
-    )
+    return msg("cli.invalid_parameter", t"Invalid value for {parameter}: {error.message}")
 
 
 def _format_os_error(error: OSError) -> str:

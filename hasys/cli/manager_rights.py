@@ -41,9 +41,7 @@ def confirm_rights(ceiling: str, grant: bool | None, yes: bool) -> ManagerRights
     role = CEILINGS[ceiling]
     confirm_ceiling(role, yes)
     if grant is None and role is not Role.ADMINISTRATOR:
-        question = msg(
-            "cli_manager.ask_grant", "Give the manager's administrators the role {role} in all groups", role=role
-        )
+        question = msg("cli_manager.ask_grant", t"Give the manager's administrators the role {role} in all groups")
         # The ceiling viewer is mostly used for fallback notifiers, which have no administrators.
         asks = is_interactive() and not yes and role is not Role.VIEWER
         grant = asks and click.confirm(translate(question, err=True), default=True, err=True)

@@ -96,11 +96,6 @@ def name_from_argument_or_option(argument: str, option: str) -> str:
     """Return a name that was given as an argument or as an option. Raise ``UsageError`` if the two differ."""
     if argument and option and argument != option:
         raise click.UsageError(
-            msg(
-                "cli.conflicting_names",
-                "both {argument} and {option} were given; specify only one",
-                argument=argument,
-                option=option,
-            )
+            msg("cli.conflicting_names", t"both {argument} and {option} were given; specify only one")
         )
     return argument or option

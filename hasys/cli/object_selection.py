@@ -127,9 +127,7 @@ class Selection:
                 raise Refused(
                     msg(
                         "selection.ambiguous_name",
-                        "{name} exists in several groups ({groups}); select one with -g GROUP",
-                        name=target.name,
-                        groups=groups,
+                        t"{target.name} exists in several groups ({groups}); select one with -g GROUP",
                     )
                 )
             else:
@@ -248,11 +246,7 @@ class LabelSelectorParam(click.ParamType[dict[str, str]]):
         pairs = [term.replace("==", "=").partition("=") for term in str(value).split(",")]
         if not all(key and equals for key, equals, _ in pairs):
             self.fail(
-                msg(
-                    "selection.invalid_selector",
-                    "invalid selector {value!r}; expected KEY=VALUE,KEY=VALUE",
-                    value=value,
-                ),
+                msg("selection.invalid_selector", t"invalid selector {value!r}; expected KEY=VALUE,KEY=VALUE"),
                 param,
                 ctx,
             )

@@ -25,10 +25,5 @@ def requires_extra(extra: str) -> Iterator[None]:
             raise
         command = f"{sys.executable} -m pip install 'hasys[{extra}]'"
         raise Refused(
-            msg(
-                "cli.extra_not_installed",
-                "hasys {extra} needs libraries that are not installed; run: {command}",
-                extra=extra,
-                command=command,
-            )
+            msg("cli.extra_not_installed", t"hasys {extra} needs libraries that are not installed; run: {command}")
         ) from None

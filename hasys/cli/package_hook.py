@@ -83,9 +83,7 @@ def main() -> int:
     except (HasysError, OSError) as error:
         _print(
             msg(
-                "package_hook.failed",
-                "the package hook failed, and the package manager continues without it: {error}",
-                error=error,
+                "package_hook.failed", t"the package hook failed, and the package manager continues without it: {error}"
             )
         )
         return 1

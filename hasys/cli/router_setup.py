@@ -58,16 +58,14 @@ def recommend_policy(members: Sequence[Member]) -> str:
         echo(
             msg(
                 "router_setup.not_recommended",
-                "policy gateway is not possible: {error}. For automatic failover, use a witness or policy arbiter",
-                error=error,
+                t"policy gateway is not possible: {error}. For automatic failover, use a witness or policy arbiter",
             )
         )
         return ""
     echo(
         msg(
             "router_setup.recommended",
-            "{summary}; policy gateway is recommended for automatic failover ('hasys help two-servers')",
-            summary=report.summary,
+            t"{report.summary}; policy gateway is recommended for automatic failover ('hasys help two-servers')",
         )
     )
     return router
@@ -81,8 +79,7 @@ def verify_router(router: str, members: Sequence[Member]) -> None:
         warn(
             msg(
                 "router_setup.not_tested",
-                "warning: the router was not tested ({error}); run 'hasys doctor' on both nodes",
-                error=error,
+                t"warning: the router was not tested ({error}); run 'hasys doctor' on both nodes",
             )
         )
         return
@@ -90,8 +87,7 @@ def verify_router(router: str, members: Sequence[Member]) -> None:
         raise Refused(
             msg(
                 "router_setup.refused",
-                "policy gateway is not possible: {error}. Choose another router or policy ('hasys help two-servers')",
-                error=error,
+                t"policy gateway is not possible: {error}. Choose another router or policy ('hasys help two-servers')",
             )
         ) from None
     echo(report.summary)

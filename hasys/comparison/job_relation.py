@@ -75,9 +75,9 @@ def find_relation(machine: Machine, packages: PackageDatabase, job: LocalJob, sc
     if package and _is_housekeeping(job, usage, scope):
         return ""
     if package in scope.packages:
-        return msg("jobs.reason_package", "comes with {package}", package=package)
+        return msg("jobs.reason_package", t"comes with {package}")
     if job.user in scope.users and job.user not in _SHARED_USERS:
-        return msg("jobs.reason_user", "runs as {user}", user=job.user)
+        return msg("jobs.reason_user", t"runs as {job.user}")
     used = (
         _find_unit(machine, job, usage, scope)
         or _find_path(usage, scope, is_packaged=bool(package))
@@ -88,7 +88,7 @@ def find_relation(machine: Machine, packages: PackageDatabase, job: LocalJob, sc
 
 
 def _uses(name: str) -> str:
-    return msg("jobs.reason_uses", "uses {name}", name=name) if name else ""
+    return msg("jobs.reason_uses", t"uses {name}") if name else ""
 
 
 def _relate_rotation(machine: Machine, job: LocalJob, scope: JobScope, *, is_packaged: bool) -> str:

@@ -82,7 +82,7 @@ class Member:
     @property
     def site_description(self) -> str:
         return (
-            msg("node_config.at_site", "at site {site}", site=self.site)
+            msg("node_config.at_site", t"at site {self.site}")
             if self.site
             else msg("node_config.at_first_site", "at the first site")
         )
@@ -375,9 +375,9 @@ def router_address_error(router: str, members: Iterable[Member]) -> str:
     try:
         address = ipaddress.IPv4Address(router)
     except ValueError:
-        return msg("router.not_ipv4", "{router!r} is not an IPv4 address, such as 10.0.0.254", router=router)
+        return msg("router.not_ipv4", t"{router!r} is not an IPv4 address, such as 10.0.0.254")
     if address.is_loopback or address.is_multicast or address.is_unspecified or address.is_reserved:
-        return msg("router.not_unicast", "{router} cannot be the address of a router", router=router)
+        return msg("router.not_unicast", t"{router} cannot be the address of a router")
     for member in members:
         if router in member.addresses:
             return msg(

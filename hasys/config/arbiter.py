@@ -64,8 +64,7 @@ def parse_location(text: str, endpoint: str = "", region: str = "") -> ArbiterLo
         raise ConfigRefused(
             msg(
                 "node_config.arbiter_not_absolute",
-                "{path!r} is not an absolute path; use one such as /dev/disk/by-id/...",
-                path=path,
+                t"{path!r} is not an absolute path; use one such as /dev/disk/by-id/...",
             )
         )
     return ArbiterLocation(kind, str(PurePosixPath(path)))

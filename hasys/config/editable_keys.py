@@ -149,7 +149,7 @@ def _with_long_watchdog(raw: Mapping[str, Any]) -> dict[str, Any]:
 def _parse(key: str, text: str) -> Any:
     if key not in DEFAULTS:
         names = ", ".join(name for name in DEFAULTS if name.startswith(key))
-        raise Refused(concat(key, ": ", msg("node_config.use_one_of", "use one of {names}", names=names)))
+        raise Refused(concat(key, ": ", msg("node_config.use_one_of", t"use one of {names}")))
     if DEFAULTS[key] in ("true", "false"):
         if text.lower() not in _BOOLEANS:
             reason = msg("node_config.invalid_boolean", "invalid value {value!r}; use true or false", value=text)

@@ -182,7 +182,7 @@ class _ConfigParser:
     def parse_string(self, source: dict[str, Any], key: str, field_path: str, default: str | None = None) -> str:
         value = source.get(key, default)
         if not isinstance(value, str) or not value:
-            self.refuse(field_path, msg("node_config.expected_string", "expected a string, got {value!r}", value=value))
+            self.refuse(field_path, msg("node_config.expected_string", t"expected a string, got {value!r}"))
         return str(value)
 
     def parse_choice(
@@ -223,8 +223,7 @@ class _ConfigParser:
                 field_path,
                 msg(
                     "node_config.invalid_label",
-                    "{value!r} is not a valid DNS label; use a-z, 0-9 and '-', at most 63 characters",
-                    value=value,
+                    t"{value!r} is not a valid DNS label; use a-z, 0-9 and '-', at most 63 characters",
                 ),
             )
         return value
@@ -287,7 +286,7 @@ class _ConfigParser:
             except ValueError:
                 self.refuse(
                     f"{field_path}.addresses",
-                    msg("node_config.invalid_address", "{address!r} is not an IP address", address=address),
+                    msg("node_config.invalid_address", t"{address!r} is not an IP address"),
                 )
         api, raft, lease = (
             self.parse_positive_int(
@@ -433,7 +432,7 @@ class _ConfigParser:
         if not isinstance(value := self.raw.get("autoRestart", True), bool):
             self.refuse(
                 "autoRestart",
-                msg("node_config.invalid_boolean", "invalid value {value!r}; use true or false", value=value),
+                msg("node_config.invalid_boolean", t"invalid value {value!r}; use true or false"),
             )
         return bool(value)
 
@@ -492,8 +491,7 @@ class _ConfigParser:
                 "watchdog.device",
                 msg(
                     "node_config.invalid_watchdog_device",
-                    "{device!r} is not a device; use a path such as /dev/watchdog0",
-                    device=device,
+                    t"{device!r} is not a device; use a path such as /dev/watchdog0",
                 ),
             )
         driver = self.parse_string(raw, "driver", "watchdog.driver") if "driver" in raw else ""
@@ -502,8 +500,7 @@ class _ConfigParser:
                 "watchdog.driver",
                 msg(
                     "node_config.invalid_watchdog_driver",
-                    "{driver!r} is not a kernel module name; use a name such as softdog",
-                    driver=driver,
+                    t"{driver!r} is not a kernel module name; use a name such as softdog",
                 ),
             )
         shortest = math.ceil(2 * ttl)
@@ -574,8 +571,7 @@ class _ConfigParser:
                 "log.size",
                 msg(
                     "node_config.invalid_log_size",
-                    "invalid size {size!r}; use 64KiB to 100MiB, such as 512KiB or 10MiB",
-                    size=size,
+                    t"invalid size {size!r}; use 64KiB to 100MiB, such as 512KiB or 10MiB",
                 ),
             )
         return LogConfig(
@@ -662,8 +658,7 @@ class _ConfigParser:
                 f"{field}.{key}",
                 msg(
                     "node_config.invalid_duration",
-                    "{value!r} is not a duration; use a value such as 500ms, 1.5s, 2m or 1h",
-                    value=value,
+                    t"{value!r} is not a duration; use a value such as 500ms, 1.5s, 2m or 1h",
                 ),
             )
             return 0.0
@@ -671,7 +666,7 @@ class _ConfigParser:
         if total > 86_400:
             self.refuse(
                 f"{field}.{key}",
-                msg("node_config.duration_too_long", "{value} is too long; the maximum is 24h", value=value),
+                msg("node_config.duration_too_long", t"{value} is too long; the maximum is 24h"),
             )
         return total
 

@@ -46,9 +46,8 @@ def check_kernel() -> None:
         raise Refused(
             msg(
                 "directory_replica.kernel_probe_failed",
-                "cannot mount a FUSE file system in a temporary mount namespace: {output}; hasys needs root "
-                "privileges, and permission to create mount namespaces",
-                output=output,
+                t"cannot mount a FUSE file system in a temporary mount namespace: {output}; hasys needs root "
+                t"privileges, and permission to create mount namespaces",
             )
         )
 

@@ -66,7 +66,7 @@ async def connect(run_dir: Path, group: str) -> AsyncIterator[WorkerConnection]:
         stream = await anyio.connect_unix(control_socket_path(run_dir, group))
     except OSError as e:
         raise WorkerGone(
-            msg("directory_worker.not_listening", "no directory worker is listening for group {group}", group=group)
+            msg("directory_worker.not_listening", t"no directory worker is listening for group {group}")
         ) from e
     async with stream:
         yield WorkerConnection(stream)

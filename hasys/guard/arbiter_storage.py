@@ -71,7 +71,7 @@ def encode_record(cluster: str, record: Record) -> bytes:
     content = _FIELDS.pack(record.version, record.seen, record.is_refusing) + encode(cluster, record.block)
     if _PREFIX.size + len(content) > AREA_BYTES:
         count = len(record.block.claims)
-        raise Refused(msg("arbiter_disk.too_many_groups", "{count} groups do not fit on the arbiter disk", count=count))
+        raise Refused(msg("arbiter_disk.too_many_groups", t"{count} groups do not fit on the arbiter disk"))
     return _PREFIX.pack(_MAGIC, len(content), zlib.crc32(content)) + content
 
 

@@ -316,7 +316,7 @@ def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:
     if reply.get("ok") is True:
         return reply
     error = json_fields.restore_message_codes(str(reply.get("error", "refused")), reply)
-    text = msg("guard_client.refused", "guard: {error}", error=error)
+    text = msg("guard_client.refused", t"guard: {error}")
     match reply.get("code"):
         case "stale":
             raise StaleEpoch(text)

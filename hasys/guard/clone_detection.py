@@ -208,7 +208,6 @@ class CloneDetector:
 def _describe_wait_for_leader(group: str) -> str:
     return msg(
         "guard.awaits_leader",
-        "{group} is not started because another node may run it unseen: a member answers, but no leader does; repair "
-        "the store of this node, or power the other members off",
-        group=group,
+        t"{group} is not started because another node may run it unseen: a member answers, but no leader does; repair "
+        t"the store of this node, or power the other members off",
     )

@@ -375,7 +375,7 @@ class Guard:
         persistent = self.persistent_state if stored.permitted else self.persistent_state.with_permitted(permit.group)
         override = persistent.overrides.get(permit.group)
         if override is not None and override.epoch < permit.epoch:
-            cause = msg("guard_override.adopted", "the leader took it over as epoch {epoch}", epoch=permit.epoch)
+            cause = msg("guard_override.adopted", t"the leader took it over as epoch {permit.epoch}")
             persistent = self.overrides.state_with_override_ended(persistent, permit.group, cause, adopted=True)
         if persistent is self.persistent_state or self.state.save(persistent):
             addresses = [e.address for e in stored.plan.entries if isinstance(e, AnyAddress)]
@@ -415,7 +415,7 @@ class Guard:
         if group in self.deps.holder.frozen:
             self.apply(self._freezer.thaw_to_stop(group, script_cgroup))
         if group not in self.deps.holder.frozen:
-            raise Refused(msg("guard_freeze.not_frozen", "group {group} is no longer frozen", group=group))
+            raise Refused(msg("guard_freeze.not_frozen", t"group {group} is no longer frozen"))
 
     def list_thawed_to_stop(self) -> list[str]:
         return [group for group in self.deps.holder.frozen if self._freezer.is_thawed_to_stop(group)]
@@ -427,7 +427,7 @@ class Guard:
     def _check_not_frozen(self, group: str) -> None:
         """Refuse a request that the agent sent just before the freeze killed it."""
         if group in self.deps.holder.frozen:
-            raise Refused(msg("guard_freeze.refused", "group {group} is frozen on this node", group=group))
+            raise Refused(msg("guard_freeze.refused", t"group {group} is frozen on this node"))
 
     # ---- Fencing
     def _fence_revoked_groups(self, revoked: list[lease.Revoke]) -> None:
@@ -742,9 +742,7 @@ class Guard:
 
 def _being_fenced_message(group: str) -> str:
     return msg(
-        "guard.group_being_fenced",
-        "group {group} is being fenced on this node; wait until fencing has finished",
-        group=group,
+        "guard.group_being_fenced", t"group {group} is being fenced on this node; wait until fencing has finished"
     )
 
 

@@ -119,9 +119,7 @@ class CrashLog:
         """Yield a report of the reset if the previous boot ended while the guard held or fenced a group."""
         held, fencing, watchdog = previous.get("held"), previous.get("fencing"), previous.get("watchdog", "none")
         armed = (
-            ""
-            if watchdog == "none"
-            else msg("guard_report.watchdog_armed", "; its watchdog ({watchdog}) was armed", watchdog=watchdog)
+            "" if watchdog == "none" else msg("guard_report.watchdog_armed", t"; its watchdog ({watchdog}) was armed")
         )
         if isinstance(fencing, list) and fencing and isinstance(fencing[0], dict):
             jobs = [job for job in fencing if isinstance(job, dict)]
@@ -197,10 +195,7 @@ def _group_epochs(job: FenceJob) -> dict[str, int]:
 
 
 def _format_groups(groups: Mapping[str, int]) -> str:
-    labels = (
-        msg("guard_report.group_epoch", "{group} (epoch {epoch})", group=group, epoch=epoch)
-        for group, epoch in sorted(groups.items())
-    )
+    labels = (msg("guard_report.group_epoch", t"{group} (epoch {epoch})") for group, epoch in sorted(groups.items()))
     return join_texts(", ", labels)
 
 

@@ -116,7 +116,7 @@ class FenceJob:
             return []  # once the agent has died, any process in its cgroup is its successor
         self.machine.kill_agent(self.agent)
         return (
-            [msg("guard_fence.agent_alive", "agent (process {pid}) did not exit", pid=self.agent.pid)]
+            [msg("guard_fence.agent_alive", t"agent (process {self.agent.pid}) did not exit")]
             if self.machine.is_agent_alive(self.agent)
             else []
         )
@@ -152,13 +152,11 @@ class FenceJob:
             for path in self.frozen_cgroups:
                 self.machine.thaw_cgroup(path)
         still_mounted = [
-            msg("guard_fence.still_served", "{path} is still served", path=path)
+            msg("guard_fence.still_served", t"{path} is still served")
             for path in fuse_paths
             if self.machine.has_fuse_mount(path)
         ]
-        return [
-            msg("guard_fence.processes_alive", "processes in {path} still run", path=path) for path in alive
-        ] + still_mounted
+        return [msg("guard_fence.processes_alive", t"processes in {path} still run") for path in alive] + still_mounted
 
     def _release_mounts(self) -> list[str]:
         """Release the disks of the groups whose processes are gone, so that no write can follow the release.
@@ -345,37 +343,23 @@ def describe_leftover(entry: PlanEntry) -> str:
         case AddressEntry():
             return msg(
                 "guard_fence.leftover_address",
-                "{resource}: address {address} is still on {interface}",
-                resource=entry.resource,
-                address=entry.address,
-                interface=entry.interface,
+                t"{entry.resource}: address {entry.address} is still on {entry.interface}",
             )
         case CgroupEntry():
             return msg(
-                "guard_fence.leftover_processes",
-                "{resource}: processes are still running in {path}",
-                resource=entry.resource,
-                path=entry.path,
+                "guard_fence.leftover_processes", t"{entry.resource}: processes are still running in {entry.path}"
             )
         case MountEntry():
             return msg(
-                "guard_fence.leftover_mount",
-                "{resource}: {device} is still mounted on {path}",
-                resource=entry.resource,
-                device=entry.device,
-                path=entry.path,
+                "guard_fence.leftover_mount", t"{entry.resource}: {entry.device} is still mounted on {entry.path}"
             )
         case FuseEntry():
             return msg(
                 "guard_fence.leftover_directory",
-                "{resource}: replicated directory {path} is still mounted",
-                resource=entry.resource,
-                path=entry.path,
+                t"{entry.resource}: replicated directory {entry.path} is still mounted",
             )
         case StopEntry():
-            return msg(
-                "guard_fence.leftover_stop", "{resource}: its stop action has not succeeded", resource=entry.resource
-            )
+            return msg("guard_fence.leftover_stop", t"{entry.resource}: its stop action has not succeeded")
         case SharedAddressEntry():
             return msg(
                 "guard_fence.leftover_address",
@@ -387,8 +371,5 @@ def describe_leftover(entry: PlanEntry) -> str:
         case RelayEntry():
             return msg(
                 "guard_fence.leftover_address",
-                "{resource}: address {address} is still on {interface}",
-                resource=entry.resource,
-                address=entry.address,
-                interface=entry.interface,
+                t"{entry.resource}: address {entry.address} is still on {entry.interface}",
             )

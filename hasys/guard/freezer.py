@@ -53,7 +53,7 @@ class Freezer:
     def freeze(self, groups: Collection[str], reason: str) -> list[Effect]:
         """Block the addresses of the groups, and suspend their processes."""
         persistent, machine = self._state.persistent, self._deps.machine
-        cause = msg("guard_freeze.frozen", "{reason}; its programs are frozen", reason=reason)
+        cause = msg("guard_freeze.frozen", t"{reason}; its programs are frozen")
         try:
             if persistent.agent is not None:
                 machine.kill_agent(persistent.agent)

@@ -152,7 +152,7 @@ class Gateway:
     def error(self) -> str:
         """Why this pair cannot fail over automatically, as far as this node knows, or ""."""
         cause = self._write_error or self._deps.link.problem or self._protocol_problem(self._loop.now())
-        return msg("gateway.no_failover", "no automatic failover: {cause}", cause=cause) if cause else ""
+        return msg("gateway.no_failover", t"no automatic failover: {cause}") if cause else ""
 
     def is_cut_off(self, now: float) -> bool:
         """Return whether both the peer and the router have fallen silent. Before any contact, no echo counts."""
@@ -188,7 +188,7 @@ class Gateway:
             )
         if lease.peer.router == NO_ROUTER:
             return msg("gateway.peer_without_router", "{node} cannot reach router {router}", node=peer, router=router)
-        return msg("gateway.no_echoes", "router {router} does not return this node's echoes", router=router)
+        return msg("gateway.no_echoes", t"router {router} does not return this node's echoes")
 
     def _loss_problem(self) -> str:
         if not self.rights.lease.is_lossy:

@@ -62,9 +62,7 @@ class OverrideManager:
         persistent = self._state.persistent
         override = persistent.overrides.get(group)
         if override is None:
-            raise Refused(
-                msg("guard_override.not_active", "group {group} has no quorum override on this node", group=group)
-            )
+            raise Refused(msg("guard_override.not_active", t"group {group} has no quorum override on this node"))
         self._state.save_or_raise(persistent.with_override(group, replace(override, leaving=True)))
         if not agent_connected:
             return self._holder.revoke_group(group, cause)

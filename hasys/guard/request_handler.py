@@ -225,9 +225,9 @@ class RequestHandler:
         expected = f"{self._node_cgroup}/{part}"
         if not (path == expected or (expected.endswith("/") and path.startswith(expected))):
             raise RequestError(
-                msg("guard.cgroup_outside", "cgroup {path} is not below {expected}", path=path, expected=expected)
+                msg("guard.cgroup_outside", t"cgroup {path} is not below {expected}")
                 if expected.endswith("/")
-                else msg("guard.wrong_cgroup", "cgroup {path} is not {expected}", path=path, expected=expected)
+                else msg("guard.wrong_cgroup", t"cgroup {path} is not {expected}")
             )
 
     def status(self) -> Mapping[str, Any]:

@@ -177,7 +177,7 @@ class PacketRouterLink:
         if problem := self._local_problem or self._send_problem:
             return problem
         if not self.has_arp_reply:
-            return msg("router.no_arp_reply", "router {router} does not answer ARP requests", router=self._router)
+            return msg("router.no_arp_reply", t"router {self._router} does not answer ARP requests")
         if kind := router_frames.virtual_router_kind(self._mac):
             return msg(
                 "router.virtual",

@@ -71,9 +71,7 @@ class DiskReleaser:
         if worker.ended and worker.result == ReleaseResult.SHUT_DOWN.value:
             summary = msg(
                 "guard_fence.file_system_shut_down",
-                "{node} cannot unmount {device}, so the file system was shut down to stop writes",
-                node=self._node,
-                device=entry.device,
+                t"{self._node} cannot unmount {entry.device}, so the file system was shut down to stop writes",
             )
             return ReleaseProgress(
                 True,

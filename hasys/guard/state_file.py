@@ -172,9 +172,7 @@ class PersistentState:
         if old is None:
             return replace(self, plans={**self.plans, plan.group: StoredPlan(plan, untouched=True)})
         if (plan.epoch, plan.version) < (old.plan.epoch, old.plan.version):
-            current = msg(
-                "guard.plan_version", "epoch {epoch}, version {version}", epoch=old.plan.epoch, version=old.plan.version
-            )
+            current = msg("guard.plan_version", t"epoch {old.plan.epoch}, version {old.plan.version}")
             raise StaleEpoch(
                 msg(
                     "guard.plan_outdated",

@@ -146,4 +146,4 @@ class StepAside:
 
 
 def _describe(cause: str) -> str:
-    return msg("guard.stepping_aside", "this node steps aside for its peer: {cause}", cause=cause)
+    return msg("guard.stepping_aside", t"this node steps aside for its peer: {cause}")

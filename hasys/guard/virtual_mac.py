@@ -101,7 +101,7 @@ class UnicastFilter:
         for code in self._netlink.change([_request(_RTM_NEWNEIGH, NLM_F_CREATE, *entry) for entry in desired]):
             if code:
                 error = os.strerror(code)
-                raise OSError(msg("virtual_mac.not_added", "cannot add a virtual MAC address: {error}", error=error))
+                raise OSError(msg("virtual_mac.not_added", t"cannot add a virtual MAC address: {error}"))
 
 
 def _request(kind: int, flags: int, index: int, mac: str) -> Request:

@@ -231,7 +231,7 @@ class WatchdogManager:
         """Why no group may be held on this node, or "" if groups may be held."""
         if self._settings.mode != "required" or not self.error:
             return ""
-        return msg("guard_watchdog.required", "watchdog required: {error}", error=self.error)
+        return msg("guard_watchdog.required", t"watchdog required: {self.error}")
 
     def start(self, callbacks: WatchdogCallbacks) -> None:
         """Arm the watchdog or adopt it from the previous guard, and start the timer."""
@@ -257,7 +257,7 @@ class WatchdogManager:
             if self.error and settings.mode == "required":
                 error = self.error
                 self._settings, self.error = previous
-                raise Refused(msg("guard_watchdog.cannot_arm", "cannot arm the watchdog: {error}", error=error))
+                raise Refused(msg("guard_watchdog.cannot_arm", t"cannot arm the watchdog: {error}"))
         self._settings = settings
         self._timer_serial += 1
         if settings.mode == "off":
@@ -275,9 +275,8 @@ class WatchdogManager:
             raise Refused(
                 msg(
                     "guard_watchdog.in_use",
-                    "the other members rely on the watchdog while this node runs a group; first run 'hasys "
-                    "maintenance on {node} --evacuate'",
-                    node=node,
+                    t"the other members rely on the watchdog while this node runs a group; first run 'hasys "
+                    t"maintenance on {node} --evacuate'",
                 )
             )
         if not is_off:

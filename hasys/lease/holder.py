@@ -734,11 +734,7 @@ class LeaseHolder:
         until = self.locks.valid_until(group)
         if until - self.fence_budget <= now:
             raise Refused(
-                msg(
-                    "arbiter_disk.lock_not_held",
-                    "group {group}: this node does not own its lock on the arbiter disk",
-                    group=group,
-                )
+                msg("arbiter_disk.lock_not_held", t"group {group}: this node does not own its lock on the arbiter disk")
             )
         # Winning the lock already included the wait for all of the peer's rights to expire.
         return self._begin_override(group, QuorumOverride(epoch, now), HoldBasis.TAKEOVER, until, now)
@@ -752,13 +748,12 @@ class LeaseHolder:
                 "{node} granted a lease moments ago; run the command without --force",
                 node=self.schedule.leader,
             )
-            raise Refused(msg("lease.quorum_exists", "the cluster has quorum: {reason}", reason=reason))
+            raise Refused(msg("lease.quorum_exists", t"the cluster has quorum: {reason}"))
         if group in self._held or group in self.epochs.fencing:
             raise Refused(
                 msg(
                     "lease.already_held",
-                    "group {group} is already held or being fenced on this node; see 'hasys status'",
-                    group=group,
+                    t"group {group} is already held or being fenced on this node; see 'hasys status'",
                 )
             )
         self.epochs.check(group, override.epoch)

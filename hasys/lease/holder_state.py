@@ -116,21 +116,12 @@ class EpochTracker:
             raise StaleEpoch(
                 msg(
                     "lease.epoch_released",
-                    "group {group}: epoch {epoch} was released on {node}; wait for a newer epoch",
-                    group=group,
-                    epoch=epoch,
-                    node=self._node,
+                    t"group {group}: epoch {epoch} was released on {self._node}; wait for a newer epoch",
                 )
             )
         if epoch <= self.fencing.get(group, -1):
             raise StaleEpoch(
-                msg(
-                    "lease.epoch_being_fenced",
-                    "group {group}: epoch {epoch} is being fenced on {node}",
-                    group=group,
-                    epoch=epoch,
-                    node=self._node,
-                )
+                msg("lease.epoch_being_fenced", t"group {group}: epoch {epoch} is being fenced on {self._node}")
             )
         plan = self.plans.get(group)
         if plan is not None and epoch < plan.epoch:

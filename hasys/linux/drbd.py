@@ -48,8 +48,7 @@ class DrbdPaths:
             raise VolumeDown(
                 msg(
                     "drbd_device.not_drbd",
-                    "{device} is not a DRBD device; correct spec.device ('drbdadm sh-dev all' lists the devices)",
-                    device=device,
+                    t"{device} is not a DRBD device; correct spec.device ('drbdadm sh-dev all' lists the devices)",
                 )
             )
         return os.minor(status.st_rdev)
@@ -60,17 +59,14 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
 
     Raise :class:`VolumeDown`, :class:`StatusParseError`, or any error that ``run`` raises.
     """
-    down = VolumeDown(
-        msg("drbd_device.down", "{resource} is not up on this node: drbdadm up {resource}", resource=resource)
-    )
+    down = VolumeDown(msg("drbd_device.down", t"{resource} is not up on this node: drbdadm up {resource}"))
     try:
         text = paths.proc.read_text("utf-8", "replace")
     except FileNotFoundError:
         raise VolumeDown(
             msg(
                 "drbd_device.module_not_loaded",
-                "the DRBD kernel module is not loaded on this node: modprobe drbd, then drbdadm up {resource}",
-                resource=resource,
+                t"the DRBD kernel module is not loaded on this node: modprobe drbd, then drbdadm up {resource}",
             )
         ) from None
     except OSError as e:
@@ -114,9 +110,7 @@ async def _drbdsetup(run: RunCommand, paths: DrbdPaths, command: str, resource: 
         return output
     last_line = next((line.strip() for line in reversed(output.splitlines()) if line.strip()), "")[:200]
     if "No such resource" in output:
-        raise VolumeDown(
-            msg("drbd_device.down", "{resource} is not up on this node: drbdadm up {resource}", resource=resource)
-        )
+        raise VolumeDown(msg("drbd_device.down", t"{resource} is not up on this node: drbdadm up {resource}"))
     raise StatusParseError(
         msg(
             "drbd_device.drbdsetup_failed",

@@ -68,11 +68,7 @@ class DataDirectory:
             ensure_private_directory(self.path)
         if not os.access(self.path, os.W_OK):
             raise Refused(
-                msg(
-                    "manager_data.not_writable",
-                    "{path} is not writable; specify another directory with --data",
-                    path=self.path,
-                )
+                msg("manager_data.not_writable", t"{self.path} is not writable; specify another directory with --data")
             )
 
     def default_certificate(self, hosts: Sequence[str] = ()) -> tuple[Path, Path]:

@@ -46,9 +46,8 @@ class ScheduleRevoker:
         names = ", ".join(cluster.name for cluster in self._clusters if cluster.id in self._unconfirmed)
         return names and msg(
             "revocation.pending",
-            "cannot reach {names} to cancel the scheduled moves of locked, deleted or demoted users; the web manager "
-            "keeps trying. On a node, 'hasys status' lists the moves and 'hasys cancel' cancels one",
-            names=names,
+            t"cannot reach {names} to cancel the scheduled moves of locked, deleted or demoted users; the web manager "
+            t"keeps trying. On a node, 'hasys status' lists the moves and 'hasys cancel' cancels one",
         )
 
     async def run(self) -> None:

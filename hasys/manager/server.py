@@ -296,9 +296,7 @@ async def serve(
                 announce(
                     msg(
                         "manager_server.first_login_link",
-                        "Create the first administrator with this one-time link: {url}/enter#{token}",
-                        url=settings.url,
-                        token=token,
+                        t"Create the first administrator with this one-time link: {settings.url}/enter#{token}",
                     )
                 )
             Notifier.from_environment().send(READY)

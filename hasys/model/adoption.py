@@ -82,13 +82,11 @@ def explain_handover(group: str, product: str, phase: AdoptionPhase, pending: Se
     if phase is P.REVERTED:
         return msg(
             "adoption.handed_back",
-            "{product} runs the service; 'hasys config delete group {group}' removes the group without affecting it",
-            group=group,
-            product=product,
+            t"{product} runs the service; 'hasys config delete group {group}' removes the group without affecting it",
         )
     if phase in _ADOPTION_STEPS:
-        return msg("adoption.taking_over", "{group} is being taken over from {product}", group=group, product=product)
-    return msg("adoption.handing_back", "{group} is being handed back to {product}", group=group, product=product)
+        return msg("adoption.taking_over", t"{group} is being taken over from {product}")
+    return msg("adoption.handing_back", t"{group} is being handed back to {product}")
 
 
 @value_class

@@ -34,10 +34,8 @@ def upgrade_required_message(feature: str, level: int) -> str:
     """Return the message that tells a user that a feature is unavailable until the upgrade is complete."""
     return msg(
         "cluster_level.unsupported",
-        "{feature} requires cluster level {level}, which not every member supports yet; finish the upgrade first "
-        "(see 'hasys help --manual maintenance')",
-        feature=feature,
-        level=level,
+        t"{feature} requires cluster level {level}, which not every member supports yet; finish the upgrade first "
+        t"(see 'hasys help --manual maintenance')",
     )
 
 

@@ -38,7 +38,7 @@ class Source:
         """Describe the source. None stands for the time zone of this machine."""
         time = describe_time(self.time, zone)
         if self.copy:
-            return msg("data_restore.kept_copy", "the data of {time}, kept on {node}", time=time, node=self.node)
+            return msg("data_restore.kept_copy", t"the data of {time}, kept on {self.node}")
         return msg("data_restore.backup", "backup {id} of {time}", id=self.backup[:8], time=time)
 
 
@@ -172,11 +172,8 @@ def describe_way_out(group: str, problem: object) -> str:
 def software_pending_message(group: str, node: str, error: object) -> str:
     return msg(
         "software_restore.pending",
-        "{node} has not restored its settings and programs yet: {error}; it keeps trying, and does not start {group} "
-        "on the restored data before that",
-        group=group,
-        node=node,
-        error=error,
+        t"{node} has not restored its settings and programs yet: {error}; it keeps trying, and does not start {group} "
+        t"on the restored data before that",
     )
 
 
@@ -184,19 +181,18 @@ def partly_restored_message(group: str) -> str:
     """Return why the group's data must stay under the control of hasys."""
     return msg(
         "data_restore.partly_restored",
-        "a restore of {group} is unfinished; let it finish (see 'hasys status {group}'), or keep the partly restored "
-        "data with 'hasys data restore {group} --cancel --accept-loss'",
-        group=group,
+        t"a restore of {group} is unfinished; let it finish (see 'hasys status {group}'), or keep the partly restored "
+        t"data with 'hasys data restore {group} --cancel --accept-loss'",
     )
 
 
 def describe_activity(phase: str, percent: int) -> str:
     """Describe the phase Fetching, Keeping or Replacing of a ``RestoreStatus``."""
     if phase == "Fetching":
-        return msg("data_restore.fetching", "fetching the backup: {percent} %", percent=percent)
+        return msg("data_restore.fetching", t"fetching the backup: {percent} %")
     if phase == "Keeping":
-        return msg("data_restore.keeping", "copying the present data to the quarantine: {percent} %", percent=percent)
-    return msg("data_restore.replacing", "restoring the files: {percent} %", percent=percent)
+        return msg("data_restore.keeping", t"copying the present data to the quarantine: {percent} %")
+    return msg("data_restore.replacing", t"restoring the files: {percent} %")
 
 
 def interrupted_message() -> str:
@@ -207,10 +203,9 @@ def too_late_error(group: str) -> Refused:
     return Refused(
         msg(
             "data_restore.too_late",
-            "the restore of {group} has begun; let the group start, which finishes it, and then run "
-            "'hasys data restore {group} --undo'; if no backup is left, '--cancel --accept-loss' starts it on partly "
-            "restored data",
-            group=group,
+            t"the restore of {group} has begun; let the group start, which finishes it, and then run "
+            t"'hasys data restore {group} --undo'; if no backup is left, '--cancel --accept-loss' starts it on partly "
+            t"restored data",
         )
     )
 
@@ -219,8 +214,7 @@ def no_backups_error(group: str) -> Refused:
     return Refused(
         msg(
             "data_restore.no_backups",
-            "{group} has no backup repository; name it with 'hasys data backup {group} --repository REPOSITORY'",
-            group=group,
+            t"{group} has no backup repository; name it with 'hasys data backup {group} --repository REPOSITORY'",
         )
     )
 
@@ -229,8 +223,7 @@ def no_common_directory_error(group: str) -> Refused:
     return Refused(
         msg(
             "data_restore.no_common_directory",
-            "this backup has none of the directories of {group}; copy its files elsewhere with --save-to",
-            group=group,
+            t"this backup has none of the directories of {group}; copy its files elsewhere with --save-to",
         )
     )
 
@@ -239,8 +232,6 @@ def not_mounted_error(group: str, node: str) -> Refused:
     return Refused(
         msg(
             "data_restore.not_mounted",
-            "{group} is not running on {node}; start it, restore the whole group, or use --save-to",
-            node=node,
-            group=group,
+            t"{group} is not running on {node}; start it, restore the whole group, or use --save-to",
         )
     )

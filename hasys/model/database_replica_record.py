@@ -243,9 +243,7 @@ def check_generation(generation: int, expected: int) -> None:
         raise Refused(
             msg(
                 "replica_record.changed",
-                "the replica record has changed: its generation is {generation}, not {expected}",
-                generation=generation,
-                expected=expected,
+                t"the replica record has changed: its generation is {generation}, not {expected}",
             )
         )
 
@@ -260,12 +258,7 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
     check_generation(record.generation, generation)
     if not (record.can_serve(node) or (isinstance(change, Seal | Claim) and node in record.standbys)):
         raise Refused(
-            msg(
-                "replica_record.outdated",
-                "the replica on {node} may be older than the replica on {primary}",
-                node=node,
-                primary=record.primary,
-            )
+            msg("replica_record.outdated", t"the replica on {node} may be older than the replica on {record.primary}")
         )
     match change:
         case Replace(system, known):
@@ -317,9 +310,7 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
                     )
                 )
             if node in (partner, *standbys):
-                raise Refused(
-                    msg("replica_record.own_standby", "{node} cannot be its own synchronous standby", node=node)
-                )
+                raise Refused(msg("replica_record.own_standby", t"{node} cannot be its own synchronous standby"))
             updated = replace(
                 record, partner=partner, floor=floor, standbys=standbys, acknowledgements=acknowledgements
             )

@@ -132,10 +132,10 @@ def assess(key: str, active: NodeFact, standby: NodeFact, group: str = "GROUP") 
     if kind == "link":
         return Assessment(_describe_link(active, standby), is_breaking=True)
     if not standby.attributes:
-        return Assessment(msg("difference.missing", "missing on {node}", node=standby.node), not _is_empty(active))
+        return Assessment(msg("difference.missing", t"missing on {standby.node}"), not _is_empty(active))
     if not active.attributes:
         is_harmless = kind != "file" or _is_empty(standby) or any(standby[name] for name in ("packaged", "secret"))
-        return Assessment(msg("difference.extra", "exists only on {node}", node=standby.node), not is_harmless)
+        return Assessment(msg("difference.extra", t"exists only on {standby.node}"), not is_harmless)
     return _RULES.get(kind, _assess_value)(active, standby)
 
 
@@ -143,10 +143,8 @@ def _describe_project_defect(kind: str, name: str, node: str) -> str:
     if kind == "layer":
         return msg(
             "difference.layer",
-            "a container on {node} has written to {name}, which is in no volume and is not replicated; copy the "
-            "files with docker cp, and mount a volume there",
-            node=node,
-            name=name,
+            t"a container on {node} has written to {name}, which is in no volume and is not replicated; copy the "
+            t"files with docker cp, and mount a volume there",
         )
     return msg(
         "difference.compose_invalid",
@@ -270,7 +268,7 @@ def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
             return Assessment(message, fact is standby)
     if active["version"] == standby["version"] and active["hold"] != standby["hold"]:
         node = active.node if active["hold"] else standby.node
-        return Assessment(msg("difference.hold", "held only on {node}", node=node), is_breaking=False)
+        return Assessment(msg("difference.hold", t"held only on {node}"), is_breaking=False)
     if active["version"] == standby["version"] and active["pins"] != standby["pins"]:
         pins = _contrast_attribute("pins", active, standby)
         return Assessment(msg("difference.pins", "pins {values}", values=pins), is_breaking=False)
@@ -328,7 +326,7 @@ def _describe_too_old(versions: str) -> str:
 def _assess_job(group: str, active: NodeFact, standby: NodeFact) -> Assessment:
     if active["content"] == standby["content"]:
         node = standby.node if standby["cron"] else active.node
-        message = msg("difference.cron_disabled", "cron does not start at boot on {node}; enable it there", node=node)
+        message = msg("difference.cron_disabled", t"cron does not start at boot on {node}; enable it there")
         return Assessment(message, node == standby.node)
     message = msg(
         "difference.job_differs",
@@ -373,21 +371,20 @@ def describe_lookup_gap(lacking: Collection[str], node: str, source: str) -> str
 def advise_connecting(node: str, source: str) -> str:
     return msg(
         "difference.connect_directory",
-        "connect {node} to the same directory service as {source}, and create no local copies of its users; see "
-        "'hasys help protect-a-service'",
-        node=node, source=source,
-    )  # fmt: skip
+        t"connect {node} to the same directory service as {source}, and create no local copies of its users; see "
+        t"'hasys help protect-a-service'",
+    )
 
 
 def _assess_password(active: NodeFact, standby: NodeFact) -> Assessment:
     """Assess different hashes. They may be those of the same password, if it was set on each node."""
     ours, theirs = (_as_number(fact["changed"]) or 0.0 for fact in (active, standby))
     if standby["value"] == NO_PASSWORD:
-        return Assessment(msg("difference.no_password", "no usable password on {node}", node=standby.node), True)
+        return Assessment(msg("difference.no_password", t"no usable password on {standby.node}"), True)
     if ours == theirs:
         return Assessment(msg("difference.password_hash", "the password was set separately on each node"), False)
     node = active.node if ours > theirs else standby.node
-    message = msg("difference.password_changed", "the password was last changed on {node}", node=node)
+    message = msg("difference.password_changed", t"the password was last changed on {node}")
     return Assessment(message, ours > theirs)
 
 
@@ -417,13 +414,13 @@ def _assess_data(group: str, path: str, active: NodeFact, standby: NodeFact) -> 
 def _assess_port(active: NodeFact, standby: NodeFact) -> Assessment:
     is_taken = standby["value"] != "available"
     node = standby.node if is_taken else active.node
-    return Assessment(msg("difference.port_taken", "another program listens on it on {node}", node=node), is_taken)
+    return Assessment(msg("difference.port_taken", t"another program listens on it on {node}"), is_taken)
 
 
 def _assess_mount(active: NodeFact, standby: NodeFact) -> Assessment:
     for fact in (standby, active):
         if fact["type"] == "unmounted":
-            message = msg("difference.unmounted", "in /etc/fstab but not mounted on {node}", node=fact.node)
+            message = msg("difference.unmounted", t"in /etc/fstab but not mounted on {fact.node}")
             return Assessment(message, fact is standby)
     return _assess_value(active, standby)
 
@@ -538,9 +535,9 @@ def _describe_setting(name: str, active: NodeFact, standby: NodeFact) -> str:
     ours, theirs = active.settings[name], standby.settings[name]
     if not ours or not theirs:
         node = active.node if ours else standby.node
-        return msg("difference.setting_one_node", "{name} is set only on {node}", name=name, node=node)
+        return msg("difference.setting_one_node", t"{name} is set only on {node}")
     if ours.startswith(PRIVATE_PREFIX) or theirs.startswith(PRIVATE_PREFIX):
-        return msg("difference.setting", "{name} differs", name=name)
+        return msg("difference.setting", t"{name} differs")
     return concat(name, " ", _contrast(active, standby, ours, theirs))
 
 

@@ -153,7 +153,7 @@ class Volume:
         """Describe what keeps the replicas from being in sync, or return "". The text has no changing numbers."""
         problems = [self.blocked] if self.blocked else []
         if self.disk != UP_TO_DATE:
-            problems.append(msg("drbd_status.local_disk_state", "the local disk is {disk}", disk=self.disk))
+            problems.append(msg("drbd_status.local_disk_state", t"the local disk is {self.disk}"))
         for peer in self.replicas:
             if peer.state == STAND_ALONE:
                 problems.append(_stand_alone_message(peer))
@@ -190,12 +190,7 @@ class Volume:
 
 def explain_missed_writes(node: str, peer: str) -> str:
     """Return why a node must not start alone after it has served from its peer's disk."""
-    return msg(
-        "drbd_status.missed_writes",
-        "the disk of {node} had failed, so only {peer} has the writes since then",
-        node=node,
-        peer=peer,
-    )
+    return msg("drbd_status.missed_writes", t"the disk of {node} had failed, so only {peer} has the writes since then")
 
 
 def _stand_alone_message(peer: Peer) -> str:
@@ -232,9 +227,7 @@ def parse_proc_drbd(text: str, minor: int, size: int) -> Volume | None:
         oos_match = _OUT_OF_SYNC.search(text, block.end(), end)
         if states is None or oos_match is None:
             raise StatusParseError(
-                msg(
-                    "drbd_status.proc_unparsable", "cannot parse the status of minor {minor} in /proc/drbd", minor=minor
-                )
+                msg("drbd_status.proc_unparsable", t"cannot parse the status of minor {minor} in /proc/drbd")
             )
         connection, role, peer_role, disk, peer_disk, protocol, suspended = states.groups()
         out_of_sync = min(int(oos_match[1]), _MAX_NUMBER)
@@ -259,7 +252,7 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
         status = json.loads(text)
     except ValueError, RecursionError:
         raise StatusParseError(
-            msg("drbd_status.not_json", "drbdsetup status {resource}: the output is not JSON", resource=resource)
+            msg("drbd_status.not_json", t"drbdsetup status {resource}: the output is not JSON")
         ) from None
     try:
         entry = next((r for r in _require_dict_list(status) if r["name"] == resource), None)
@@ -280,9 +273,7 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
         )
     except KeyError, TypeError, ValueError:
         raise StatusParseError(
-            msg(
-                "drbd_status.json_unparsable", "drbdsetup status {resource}: cannot parse the output", resource=resource
-            )
+            msg("drbd_status.json_unparsable", t"drbdsetup status {resource}: cannot parse the output")
         ) from None
 
 

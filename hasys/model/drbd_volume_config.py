@@ -121,7 +121,7 @@ def allocate_minor_and_port(minors: Collection[int], ports: Collection[int]) -> 
 def find_plan_mismatches(requested: VolumePlan, existing: VolumePlan) -> Iterable[str]:
     """Yield the ways in which a partly created volume differs from the one that is requested now."""
     if existing.fs != requested.fs:
-        yield msg("volume_plan.other_file_system", "its file system is {fs}", fs=existing.fs)
+        yield msg("volume_plan.other_file_system", t"its file system is {existing.fs}")
     if sorted(replica.node for replica in existing.sides) != sorted(replica.node for replica in requested.sides):
         yield msg(
             "volume_plan.other_nodes",

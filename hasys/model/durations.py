@@ -30,5 +30,5 @@ def parse_nanoseconds(text: str) -> int:
         )
     total = int(sum(Decimal(number) * UNITS[unit] for number, unit in _DURATION_TERM.findall(text)))
     if total > _MAX_DURATION_NS:
-        raise ValueError(msg("format.duration_too_long", "{text!r} is too long", text=text))
+        raise ValueError(msg("format.duration_too_long", t"{text!r} is too long"))
     return total

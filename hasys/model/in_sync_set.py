@@ -351,9 +351,8 @@ def apply_change_without_store(record: CopySet, change: Change, node: str, epoch
             raise Refused(
                 msg(
                     "in_sync_set.not_last_primary",
-                    "{node} was not the last primary; start or reconnect the other node, or make sure that it is "
-                    "powered off and run 'hasys recover' on {node}",
-                    node=node,
+                    t"{node} was not the last primary; start or reconnect the other node, or make sure that it is "
+                    t"powered off and run 'hasys recover' on {node}",
                 )
             )
         # rebooted, and no other replica is reachable
@@ -532,8 +531,7 @@ def _members_after_change(record: CopySet, change: Add | Drop | Settle, node: st
                 raise Refused(
                     msg(
                         "in_sync_set.cannot_drop_primary",
-                        "cannot remove {node} from the in-sync set: it is the primary",
-                        node=node,
+                        t"cannot remove {node} from the in-sync set: it is the primary",
                     )
                 )
             return {name: incarnation for name, incarnation in record.members.items() if name not in nodes}
@@ -587,7 +585,7 @@ def _apply_give_back(record: CopySet, change: GiveBack, node: str) -> CopySet:
     last = change.copies
     if not record.kept or {record.writer, last.writer} != {node} or last.begun < record.begun:
         raise Refused(
-            msg("in_sync_set.nothing_to_return", "{node} holds no in-sync set to return to the store", node=node)
+            msg("in_sync_set.nothing_to_return", t"{node} holds no in-sync set to return to the store")
         )  # or it began again after sending the request
     newest = last if last.generation > record.generation else record
     return replace(newest, generation=newest.generation + 1, kept=False)

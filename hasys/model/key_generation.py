@@ -27,7 +27,6 @@ def describe_replaced(node: str) -> str:
     """Return the message for a machine whose keys are revoked."""
     return msg(
         "key_generation.replaced",
-        "this machine was {node}, which has been replaced; it runs nothing, and its data is outdated; run 'hasys "
-        "node leave' here",
-        node=node,
+        t"this machine was {node}, which has been replaced; it runs nothing, and its data is outdated; run 'hasys "
+        t"node leave' here",
     )

@@ -46,7 +46,7 @@ def apply_upgrade(record: ReplicaRecord, request: Upgrade, node: str, old_cluste
     if record.system == request.system:
         return record  # The response to the first request was lost.
     if record.primary != node:
-        raise Refused(msg("major_upgrade.not_primary", "the replica on {node} is not the primary", node=node))
+        raise Refused(msg("major_upgrade.not_primary", t"the replica on {node} is not the primary"))
     if not request.holders:
         raise Refused(no_standby_message())
     generation = record.generation + 1
@@ -99,4 +99,4 @@ def no_standby_message() -> str:
 
 def no_previous_data_message(node: str) -> str:
     """Return the reason for refusing a rollback on a node."""
-    return msg("major_upgrade.no_previous_data", "{node} has no complete data of the previous version", node=node)
+    return msg("major_upgrade.no_previous_data", t"{node} has no complete data of the previous version")

@@ -105,9 +105,9 @@ def describe_path_fault(token: str) -> str:
     if token == LARGE_PACKETS_LOST:
         return msg("path_fault.large_packets_everywhere", "any address with large packets")
     if fault.kind is LostTraffic.LARGE_PACKETS:
-        return msg("path_fault.large_packets", "{address} with large packets", address=fault.address)
+        return msg("path_fault.large_packets", t"{fault.address} with large packets")
     if fault.kind is LostTraffic.DATAGRAMS:
-        return msg("path_fault.datagrams", "{address} UDP port {port}", address=fault.address, port=fault.port)
+        return msg("path_fault.datagrams", t"{fault.address} UDP port {fault.port}")
     return token
 
 

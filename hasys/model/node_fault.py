@@ -27,9 +27,9 @@ class NodeFault(IntEnum):
         """Return the fault as a sentence about the node, or "" if there is none."""
         return {
             NodeFault.NONE: "",
-            NodeFault.DISK: msg("node_fault.disk", "the system disk of {node} has failed", node=node),
-            NodeFault.AGENT: msg("node_fault.agent", "the agent of {node} does not respond", node=node),
-            NodeFault.DISK_FULL: msg("node_fault.disk_full", "the system disk of {node} is full", node=node),
-            NodeFault.SERVICE: msg("node_fault.service", "{node} cannot serve a group", node=node),
-            NodeFault.STORE: msg("node_fault.store", "the store of {node} cannot run", node=node),
+            NodeFault.DISK: msg("node_fault.disk", t"the system disk of {node} has failed"),
+            NodeFault.AGENT: msg("node_fault.agent", t"the agent of {node} does not respond"),
+            NodeFault.DISK_FULL: msg("node_fault.disk_full", t"the system disk of {node} is full"),
+            NodeFault.SERVICE: msg("node_fault.service", t"{node} cannot serve a group"),
+            NodeFault.STORE: msg("node_fault.store", t"the store of {node} cannot run"),
         }[self]

@@ -305,17 +305,12 @@ class GroupRecord:
 def describe_in_sync(record: ReplicaRecord) -> str:
     if record.standbys:
         names = ", ".join((record.primary, *record.standbys))
-        return msg("placement.only_replicas_eligible", "only the replicas on {names} are recent enough", names=names)
+        return msg("placement.only_replicas_eligible", t"only the replicas on {names} are recent enough")
     match [node for node in (record.primary, record.partner) if node]:
         case [node]:
-            return msg("placement.only_replica_in_sync", "only the replica on {node} is in sync", node=node)
+            return msg("placement.only_replica_in_sync", t"only the replica on {node} is in sync")
         case [primary, standby]:
-            return msg(
-                "placement.only_replicas_in_sync",
-                "only the replicas on {primary} and {standby} are in sync",
-                primary=primary,
-                standby=standby,
-            )
+            return msg("placement.only_replicas_in_sync", t"only the replicas on {primary} and {standby} are in sync")
     return msg("placement.in_sync_unknown_after_restore", "the backup does not record which replica is in sync")
 
 

@@ -39,8 +39,6 @@ def read_only_message(group: str, stanza: str) -> str:
     """Return the warning for a group with ``spec.backup.readOnly``."""
     return msg(
         "postgresql_backup.read_only",
-        "{group} is not backed up, because it only reads stanza {stanza}; if it replaces the original database for "
-        "good, run 'hasys postgresql backup setup {group} --take-over'; otherwise choose another --stanza",
-        group=group,
-        stanza=stanza,
+        t"{group} is not backed up, because it only reads stanza {stanza}; if it replaces the original database for "
+        t"good, run 'hasys postgresql backup setup {group} --take-over'; otherwise choose another --stanza",
     )

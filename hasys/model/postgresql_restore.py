@@ -39,9 +39,9 @@ class RecoveryTarget:
     def describe(self) -> str:
         """Return the target as a phrase."""
         if self.name:
-            return msg("postgresql_restore.target_name", "restore point {name}", name=self.name)
+            return msg("postgresql_restore.target_name", t"restore point {self.name}")
         if self.lsn:
-            return msg("postgresql_restore.target_lsn", "LSN {lsn}", lsn=self.lsn)
+            return msg("postgresql_restore.target_lsn", t"LSN {self.lsn}")
         return self.time or msg("postgresql_restore.target_latest", "the end of the WAL")
 
 
@@ -72,16 +72,13 @@ def became_incomplete_error(node: str) -> Refused:
     return Refused(
         msg(
             "postgresql_restore.became_incomplete",
-            "{node} no longer has the WAL of every commit, because its replica fell behind or is damaged; "
-            "repeat the restore",
-            node=node,
+            t"{node} no longer has the WAL of every commit, because its replica fell behind or is damaged; "
+            t"repeat the restore",
         )
     )
 
 
 def describe_skipped_repository(error: str) -> str:
     return msg(
-        "postgresql_restore.repository_skipped",
-        "one of the repositories cannot be read and was left out ({error})",
-        error=error,
+        "postgresql_restore.repository_skipped", t"one of the repositories cannot be read and was left out ({error})"
     )

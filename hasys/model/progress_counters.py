@@ -28,7 +28,5 @@ def find_reverted(counts: Mapping[str, Mapping[str, int]]) -> dict[str, str]:
 def describe_revert(node: str, newer: str) -> str:
     return msg(
         "directory_replica.reverted",
-        "the directory replica on {node} is older than the one on {newer}, as after a revert to a snapshot",
-        node=node,
-        newer=newer,
+        t"the directory replica on {node} is older than the one on {newer}, as after a revert to a snapshot",
     )

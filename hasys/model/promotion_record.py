@@ -95,7 +95,7 @@ class PromotionRecord:
             return msg("promotable.not_following", "its instance does not follow the primary yet")
         if successors or self.primary in self.restarted:
             names = ", ".join(sorted(successors)) or self.primary
-            return msg("promotable.outdated", "only the instance on {names} has the latest data", names=names)
+            return msg("promotable.outdated", t"only the instance on {names} has the latest data")
         return msg("promotable.primary_unknown", "hasys has no record of an instance that has the latest data")
 
     @property

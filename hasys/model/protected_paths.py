@@ -79,7 +79,7 @@ _MACHINE_FILES = """/boot /etc/hasys /usr/lib/hasys /var/lib/hasys /var/lib/hasy
 def check_replicable_file(path: str) -> str:
     """Return why the file at a normalized absolute path must not be replicated, or an empty string if it is safe."""
     if any(fnmatchcase(f"{path}/", f"{pattern}/*") for pattern in _MACHINE_FILES.split()):
-        return msg("protected_path.machine_file", "{path} cannot be replicated: each machine needs its own", path=path)
+        return msg("protected_path.machine_file", t"{path} cannot be replicated: each machine needs its own")
     return ""
 
 
@@ -101,16 +101,15 @@ def check_replicable_path(path: str) -> str:
     if path in _SHARED_DIRECTORIES:
         return msg(
             "protected_path.shared",
-            "{path} cannot be replicated as a whole, because the whole machine uses it; specify the subdirectory "
-            "of your service",
-            path=path,
+            t"{path} cannot be replicated as a whole, because the whole machine uses it; specify the subdirectory "
+            t"of your service",
         )
     if any(is_within(path, tree) for tree in _APPLICATION_TREES):
         return ""
     for reason, trees in _PROTECTED_TREES:
         for tree in trees.split():
             if is_within(path, tree):
-                return msg("protected_path.inside", "{path} cannot be replicated: {reason}", path=path, reason=reason)
+                return msg("protected_path.inside", t"{path} cannot be replicated: {reason}")
             if is_within(tree, path):
                 return msg(
                     "protected_path.contains",

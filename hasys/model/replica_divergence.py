@@ -7,6 +7,5 @@ def describe_divergence(primary: str) -> str:
     """Return the cause of the event ``WritesDiverged`` for a replica that has to follow the node ``primary``."""
     return msg(
         "replica.diverged",
-        "it continued without {primary}, which is now the primary; data that {primary} lacks is quarantined",
-        primary=primary,
+        t"it continued without {primary}, which is now the primary; data that {primary} lacks is quarantined",
     )

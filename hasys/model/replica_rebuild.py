@@ -20,9 +20,7 @@ def with_rebuild_advice(reason: str, group: str, node: str) -> str:
     """Return the reason why a secondary replica is broken, followed by the command to rebuild it."""
     advice = msg(
         "replica_rebuild.advice",
-        "to replace this replica and quarantine its old data, run 'hasys data rebuild {group} {node}'",
-        group=group,
-        node=node,
+        t"to replace this replica and quarantine its old data, run 'hasys data rebuild {group} {node}'",
     )
     return join_texts("; ", filter(None, (reason, advice)))
 
@@ -31,8 +29,6 @@ def no_other_primary_message(group: str, node: str) -> str:
     """Return the reason for refusing to rebuild a replica that may be the only good one."""
     return msg(
         "replica_rebuild.no_other_primary",
-        "{group} is not running on another node, so the replica on {node} may be the only good one; start the group "
-        "on the node that has the data to keep, and try again",
-        group=group,
-        node=node,
+        t"{group} is not running on another node, so the replica on {node} may be the only good one; start the group "
+        t"on the node that has the data to keep, and try again",
     )

@@ -187,4 +187,4 @@ def describe_unknown_job(group: str, job: str) -> str:
 
 
 def describe_closed_gate(group: str) -> str:
-    return msg("jobs.gate_closed", "{group} cannot run jobs now; see 'hasys status {group}'", group=group)
+    return msg("jobs.gate_closed", t"{group} cannot run jobs now; see 'hasys status {group}'")

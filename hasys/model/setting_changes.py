@@ -33,6 +33,6 @@ def unknown_key(target: str, key: str, known: Collection[str]) -> Refused:
         + (
             msg("manifest.suggestion", "; did you mean {name!r}?", name=spellings[matches[0]])
             if matches
-            else msg("config.list_keys", "; see 'hasys config show {target}'", target=target)
+            else msg("config.list_keys", t"; see 'hasys config show {target}'")
         )
     )

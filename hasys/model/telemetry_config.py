@@ -74,12 +74,12 @@ def parse_listener(field: str, raw: Mapping[str, Any], refuse: RaiseInvalid, add
     except ValueError:
         refuse(
             f"{field}.address",
-            msg("telemetry_config.invalid_address", "{address!r} is not an IP address", address=address),
+            msg("telemetry_config.invalid_address", t"{address!r} is not an IP address"),
         )
     if not isinstance(port, int) or isinstance(port, bool) or not 1 <= port <= 65535:
         refuse(
             f"{field}.port",
-            msg("telemetry_config.invalid_port", "{port!r} is not a valid port; use 1 to 65535", port=port),
+            msg("telemetry_config.invalid_port", t"{port!r} is not a valid port; use 1 to 65535"),
         )
     return {"address": str(address), "port": port}
 
@@ -99,8 +99,7 @@ def _parse_otlp(
             "telemetry.otlp.endpoint",
             msg(
                 "telemetry_config.invalid_endpoint",
-                "{endpoint!r} is not a valid endpoint; use an http:// or https:// URL such as http://10.0.0.9:4317",
-                endpoint=endpoint,
+                t"{endpoint!r} is not a valid endpoint; use an http:// or https:// URL such as http://10.0.0.9:4317",
             ),
         )
     interval = parse_interval(raw)

@@ -54,7 +54,7 @@ def describe_assumption(policy: str, arbiter: str = "") -> str:
     """Return a line that names the policy and its assumption, or "" if there is no assumption."""
     if not (assumption := assumption_of(policy, arbiter)):
         return ""
-    return msg("assumption.line", "policy {policy} assumes: {assumption}", policy=policy, assumption=assumption)
+    return msg("assumption.line", t"policy {policy} assumes: {assumption}")
 
 
 def describe_virtual_risk(policy: str, platforms: Mapping[str, str]) -> str:
@@ -64,9 +64,8 @@ def describe_virtual_risk(policy: str, platforms: Mapping[str, str]) -> str:
         return ""
     return msg(
         "assumption.virtual_risk",
-        "policy gateway is not safe on a virtual machine or in a cloud ({names}): after a pause or a network filter, "
-        "both nodes can serve, and acknowledged writes can be lost",
-        names=names,
+        t"policy gateway is not safe on a virtual machine or in a cloud ({names}): after a pause or a network filter, "
+        t"both nodes can serve, and acknowledged writes can be lost",
     )
 
 

@@ -37,7 +37,7 @@ def find_warnings(values: Mapping[str, str], asynchronous_roles: Sequence[str]) 
         )
     for name in _CORRUPTING_SETTINGS:
         if values.get(name, "off").lower() not in _FALSE_VALUES:
-            yield msg("postgresql_config.ignores_damage", "{name} is on, so damaged data can go unnoticed", name=name)
+            yield msg("postgresql_config.ignores_damage", t"{name} is on, so damaged data can go unnoticed")
     if values.get("recovery_min_apply_delay", "").lstrip("0")[:1].isdigit():
         yield msg(
             "postgresql_config.apply_delay",

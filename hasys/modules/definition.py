@@ -179,9 +179,7 @@ def parse_module(
             raise Refused(
                 msg(
                     "module_definition.file_missing",
-                    "{source} is not a module: {name} is missing; 'hasys module new' creates an example",
-                    source=source,
-                    name=name,
+                    t"{source} is not a module: {name} is missing; 'hasys module new' creates an example",
                 )
             )
     try:
@@ -237,7 +235,7 @@ class _ModuleParser:
     def load_part(self, name: str) -> Module | None:
         part = self._find_part(name)
         if part is None:
-            self.errors.append(msg("module_definition.unknown_part", "include: unknown part {name!r}", name=name))
+            self.errors.append(msg("module_definition.unknown_part", t"include: unknown part {name!r}"))
         return part
 
     def parse_parameters(self, raw: object, module: str) -> Iterator[Parameter]:
@@ -251,11 +249,10 @@ class _ModuleParser:
                 self.errors.append(
                     msg(
                         "module_definition.name_unavailable",
-                        "{location}: name: duplicate, built-in or invalid; choose another",
-                        location=location,
+                        t"{location}: name: duplicate, built-in or invalid; choose another",
                     )
                     if name
-                    else msg("module_definition.name_missing", "{location}: name is required", location=location)
+                    else msg("module_definition.name_missing", t"{location}: name is required")
                 )
             seen.add(name)
             choices = tuple(map(str, self.expect_list(fields.get("of", []), f"{location}: of")))
@@ -274,9 +271,8 @@ class _ModuleParser:
                 self.errors.append(
                     msg(
                         "module_definition.choices_mismatch",
-                        "{location}: 'of' lists the values of a choice; type choice requires it, and other "
-                        "types do not allow it",
-                        location=location,
+                        t"{location}: 'of' lists the values of a choice; type choice requires it, and other "
+                        t"types do not allow it",
                     )
                 )
             parameter = Parameter(
@@ -318,11 +314,7 @@ class _ModuleParser:
             run = tuple(map(str, self.expect_list(fields.get("run", []), f"{location}: run")))
             if not run:
                 self.errors.append(
-                    msg(
-                        "module_definition.invalid_step",
-                        "{location}: expected 'run' (a command and its arguments)",
-                        location=location,
-                    )
+                    msg("module_definition.invalid_step", t"{location}: expected 'run' (a command and its arguments)")
                 )
             when = self.parse_condition(fields, location)
             self.check_condition_parameters(when, f"{location}: when", names)
@@ -338,8 +330,7 @@ class _ModuleParser:
                 self.errors.append(
                     msg(
                         "module_definition.invalid_listener",
-                        "{location}: expected 'port' (a number, or a parameter such as <port>)",
-                        location=location,
+                        t"{location}: expected 'port' (a number, or a parameter such as <port>)",
                     )
                 )
             when = self.parse_condition(fields, location)
@@ -352,12 +343,7 @@ class _ModuleParser:
 
     def check_condition_parameters(self, when: Mapping[str, str], location: str, names: set[str]) -> None:
         self.errors += [
-            msg(
-                "module_definition.unknown_parameter",
-                "{location}: unknown parameter {name!r}",
-                location=location,
-                name=name,
-            )
+            msg("module_definition.unknown_parameter", t"{location}: unknown parameter {name!r}")
             for name in when
             if name not in names
         ]
@@ -388,7 +374,7 @@ class _ModuleParser:
 
     def expect_list(self, raw: object, location: str) -> list[Any]:
         if not isinstance(raw, list):
-            self.errors.append(msg("module_definition.expected_list", "{location}: expected a list", location=location))
+            self.errors.append(msg("module_definition.expected_list", t"{location}: expected a list"))
             return []
         return raw
 
@@ -412,8 +398,7 @@ class _ModuleParser:
             self.errors.append(
                 msg(
                     "module_definition.invalid_condition",
-                    "{location}: when: expected a mapping of parameter names to values",
-                    location=location,
+                    t"{location}: when: expected a mapping of parameter names to values",
                 )
             )
             return {}
@@ -432,9 +417,7 @@ def _describe_requirement(advice: str, packages: tuple[str, ...]) -> str:
     command = placeholder(*packages)
     if advice:
         return f"{advice}: {command}"
-    return msg(
-        "module_install.package_missing", "a required program or service is missing; run '{command}'", command=command
-    )
+    return msg("module_install.package_missing", t"a required program or service is missing; run '{command}'")
 
 
 def _order_by_conditions(parameters: tuple[Parameter, ...]) -> tuple[Parameter, ...]:

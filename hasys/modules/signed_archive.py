@@ -66,8 +66,7 @@ def unpack(data: bytes, source: str) -> tuple[dict[str, str], str]:
         raise Refused(
             msg(
                 "module_archive.not_an_archive",
-                "{source} is not a module archive; create one with 'hasys module pack'",
-                source=source,
+                t"{source} is not a module archive; create one with 'hasys module pack'",
             )
         ) from None
     try:
@@ -76,8 +75,7 @@ def unpack(data: bytes, source: str) -> tuple[dict[str, str], str]:
         raise Refused(
             msg(
                 "module_archive.bad_signature",
-                "{source} was modified after it was signed; get a new copy from its author",
-                source=source,
+                t"{source} was modified after it was signed; get a new copy from its author",
             )
         ) from None
     contents: dict[str, bytes] = {}

@@ -68,7 +68,7 @@ def _load_test_documents(module: Module) -> Iterator[Any]:
 
 def _parse_test(raw: object, module: Module, source: str) -> ModuleTest:
     if not isinstance(raw, dict):
-        raise Refused(msg("module_test_spec.expected_mapping", "{source}: expected a mapping", source=source))
+        raise Refused(msg("module_test_spec.expected_mapping", t"{source}: expected a mapping"))
     field_names = [item.name for item in fields(ModuleTest)]
     for name in raw:
         if name not in field_names:
@@ -86,9 +86,7 @@ def _parse_test(raw: object, module: Module, source: str) -> ModuleTest:
             raise Refused(
                 msg(
                     "module_test_spec.field_missing",
-                    "{source}: {name} is required; see 'hasys help reference/modules'",
-                    source=source,
-                    name=name,
+                    t"{source}: {name} is required; see 'hasys help reference/modules'",
                 )
             )
     raw_values, packages = raw.get("set") or {}, raw.get("packages") or []
@@ -96,8 +94,7 @@ def _parse_test(raw: object, module: Module, source: str) -> ModuleTest:
         raise Refused(
             msg(
                 "module_test_spec.invalid_types",
-                "{source}: 'set' must map parameter names to values, and 'packages' must be a list of names",
-                source=source,
+                t"{source}: 'set' must map parameter names to values, and 'packages' must be a list of names",
             )
         )
     parameters = [item.name for item in module.parameters]

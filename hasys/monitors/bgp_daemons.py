@@ -42,19 +42,11 @@ class BgpState:
         """Return why no address of this IP version can be announced, or ""."""
         if self.error or self.sessions.get(version):
             return self.error
-        return msg(
-            "bgp.no_session",
-            "{daemon} has no established BGP session for IPv{version}",
-            daemon=self.daemon,
-            version=version,
-        )
+        return msg("bgp.no_session", t"{self.daemon} has no established BGP session for IPv{version}")
 
     def describe_missing_export(self, address: str) -> str:
         return msg(
-            "bgp.not_exported",
-            "{daemon} does not announce {address}; check its export filter ('hasys help bgp')",
-            daemon=self.daemon,
-            address=address,
+            "bgp.not_exported", t"{self.daemon} does not announce {address}; check its export filter ('hasys help bgp')"
         )
 
 
@@ -161,12 +153,12 @@ async def query_daemon(
         except FileNotFoundError, ConnectionRefusedError:
             continue
         except PermissionError:
-            error = msg("bgp.socket_denied", "no permission to open {path}; run this as root", path=path)
+            error = msg("bgp.socket_denied", t"no permission to open {path}; run this as root")
         except (OSError, *_PROTOCOL_ERRORS):
             error = msg("bgp.no_response", "{daemon} does not respond at {path}", daemon=client_type.name, path=path)
         return BgpState(client_type.name, error)
     paths = join_texts(", ", sockets)
-    return BgpState(error=msg("bgp.no_daemon", "neither BIRD nor FRR is running (tried {paths})", paths=paths))
+    return BgpState(error=msg("bgp.no_daemon", t"neither BIRD nor FRR is running (tried {paths})"))
 
 
 def ip_version(address: str) -> int:

@@ -22,14 +22,7 @@ class ReplicaLagCheck(Check):
         group, name = self._spec.group, self._spec.database
         replica = self._agent.replica_status(group, name)
         if replica is None:
-            return CheckResult(
-                msg(
-                    "check.replica_missing",
-                    "this node has no replica of {name} in group {group}",
-                    name=name,
-                    group=group,
-                )
-            )
+            return CheckResult(msg("check.replica_missing", t"this node has no replica of {name} in group {group}"))
         if replica.state is ReplicaState.PRIMARY:
             return CheckResult(
                 msg(
@@ -43,9 +36,7 @@ class ReplicaLagCheck(Check):
             )
         if replica.state not in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC):
             reason = concat(": ", replica.message) if replica.message else ""
-            return CheckResult(
-                msg("check.replica_state", "the replica of {name} is {state}", name=name, state=replica.state) + reason
-            )
+            return CheckResult(msg("check.replica_state", t"the replica of {name} is {replica.state}") + reason)
         detail = msg(
             "check.replica_lag",
             "{seconds:.1f} s behind, {bytes} bytes pending",

@@ -43,18 +43,16 @@ class VolumeCheck(Check):
         argv = ("dd", f"if={device}", "of=/dev/null", "bs=4096", "count=1", "iflag=direct")
         result = await self._runner.run(argv, env={"LC_ALL": "C"})
         if result.exit_code == 0 and result.output.startswith("0+0 records in"):
-            return CheckResult(
-                msg("check.device_empty", "{device} has no data: the underlying disk is gone", device=device)
-            )
+            return CheckResult(msg("check.device_empty", t"{device} has no data: the underlying disk is gone"))
         return CheckResult(
-            "" if result.exit_code == 0 else msg("check.device_unreadable", "cannot read {device}", device=device),
+            "" if result.exit_code == 0 else msg("check.device_unreadable", t"cannot read {device}"),
             last_line(result.output),
         )
 
     async def _check_file_system(self, path: str) -> CheckResult:
         mount = await find_mount(path, read_mounts(self._table), self._thread)
         if mount is None:
-            return CheckResult(msg("check.not_mounted", "nothing is mounted at {path}", path=path))
+            return CheckResult(msg("check.not_mounted", t"nothing is mounted at {path}"))
         if error := explain_unwritable_mount(mount):
             return CheckResult(error)
         used = await self._space_or_inode_usage_percent(path)
@@ -64,7 +62,7 @@ class VolumeCheck(Check):
             result = await self._runner.run(argv)
             if result.exit_code != 0:
                 return CheckResult(
-                    msg("check.path_unwritable", "cannot write to {path}", path=path),
+                    msg("check.path_unwritable", t"cannot write to {path}"),
                     last_line(result.output),
                     used,
                     "%",
@@ -72,9 +70,7 @@ class VolumeCheck(Check):
         limit = self._spec.used_limit if self._spec.HasField("used_limit") else 0
         is_full = limit and used >= limit
         return CheckResult(
-            msg("check.file_system_full", "{path} is at least {limit} % full", path=path, limit=limit)
-            if is_full
-            else "",
+            msg("check.file_system_full", t"{path} is at least {limit} % full") if is_full else "",
             f"{used:.0f} %",
             used,
             "%",

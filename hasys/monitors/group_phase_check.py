@@ -23,15 +23,15 @@ class GroupCheck(Check):
             name = instance_name(name, self._node)  # A farm is on this node if its instance is.
         status = self._agent.group_status(name)
         if status is None:
-            return CheckResult(msg("check.group_missing", "group {name} does not exist", name=name))
+            return CheckResult(msg("check.group_missing", t"group {name} does not exist"))
         if status.phase not in (self._spec.phases or SERVING_PHASES):
             return CheckResult(
                 msg("check.group_phase", "group {name} is {phase}", name=name, phase=status.phase or "Stopped")
             )
         if self._spec.same_node and status.assignment.node != self._node:
             return CheckResult(
-                msg("check.group_elsewhere", "group {name} is on {node}", name=name, node=status.assignment.node)
+                msg("check.group_elsewhere", t"group {name} is on {status.assignment.node}")
                 if status.assignment.node
-                else msg("check.group_unassigned", "group {name} is not assigned to a node", name=name)
+                else msg("check.group_unassigned", t"group {name} is not assigned to a node")
             )
         return CheckResult()

@@ -85,11 +85,11 @@ class HttpCheck(Check):
         accepted_statuses = list(self._spec.statuses) or range(200, 400)
         error = ""
         if status not in accepted_statuses:
-            error = msg("check.http_status", "{url} returned status {status}", url=self._spec.url, status=status)
+            error = msg("check.http_status", t"{self._spec.url} returned status {status}")
         elif self._spec.contains and self._spec.contains.encode() not in body:
-            error = msg("check.http_content", "{url} does not contain the expected text", url=self._spec.url)
+            error = msg("check.http_content", t"{self._spec.url} does not contain the expected text")
         elif self._is_proof and is_php_source(body):  # The source may contain the expected text too.
-            error = msg("check.php_source", "{url} returned its PHP source instead of running it", url=self._spec.url)
+            error = msg("check.php_source", t"{self._spec.url} returned its PHP source instead of running it")
         elif self._is_proof:
             pairs = (value.partition(";")[0].strip() for value in headers.get_all("Set-Cookie", []))
             cookies |= {pair.partition("=")[0]: pair for pair in pairs}

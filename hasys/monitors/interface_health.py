@@ -105,7 +105,7 @@ class InterfaceHealth:
         return InterfaceFault(
             self.interface,
             FaultLevel.UNSTEADY,
-            msg("network_check.just_recovered", "{interface} has just recovered", interface=self.interface),
+            msg("network_check.just_recovered", t"{self.interface} has just recovered"),
         )
 
     def _neighbor_fault(self, neighbors: Sequence[Neighbor]) -> InterfaceFault | None:
@@ -117,16 +117,13 @@ class InterfaceHealth:
         if not self._are_all_unreachable(members):
             addresses = ", ".join(n.address for n in gateways)
             message = msg(
-                "network_check.gateway_unreachable",
-                "gateway {addresses} does not respond on {interface}",
-                addresses=addresses,
-                interface=self.interface,
+                "network_check.gateway_unreachable", t"gateway {addresses} does not respond on {self.interface}"
             )
             return InterfaceFault(self.interface, FaultLevel.GATEWAY, message) if gateways else None
         probed = join_texts(
             ", ",
             [
-                *(msg("network_check.gateway", "gateway {address}", address=n.address) for n in gateways),
+                *(msg("network_check.gateway", t"gateway {n.address}") for n in gateways),
                 *(n.member for n in members),
             ],
         )

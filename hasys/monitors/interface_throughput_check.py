@@ -58,7 +58,7 @@ class TrafficCheck(Check):
         name = self._spec.interface
         rates = self._meter.sample_rates().get(name)
         if rates is None:
-            return CheckResult(msg("check.interface_missing", "interface {name} does not exist", name=name))
+            return CheckResult(msg("check.interface_missing", t"interface {name} does not exist"))
         rate = sum(rates)
         violation = describe_bounds_violation(self._spec, rate, unit=" B/s")
         return CheckResult(

@@ -56,7 +56,7 @@ class VirtualIPCheck(Check):
         errors = {
             name: _address_error(addresses[name], self._agent, needs_carrier=True)
             if name in addresses
-            else msg("check.virtual_ip_missing", "the group has no virtual IP {name}", name=name)
+            else msg("check.virtual_ip_missing", t"the group has no virtual IP {name}")
             for name in names
         }
         return combine_errors(self._spec.need, errors)
@@ -76,13 +76,13 @@ def _address_error(address: str, agent: AgentState, *, needs_carrier: bool = Fal
 
 
 def _address_missing_message(address: str) -> str:
-    return msg("check.address_missing", "address {address} is not on this node", address=address)
+    return msg("check.address_missing", t"address {address} is not on this node")
 
 
 def _interface_error(name: str, agent: AgentState) -> str:
     link = agent.link(name)
     if link is None:
-        return msg("check.interface_missing", "interface {name} does not exist", name=name)
+        return msg("check.interface_missing", t"interface {name} does not exist")
     if not link.up:
-        return msg("check.interface_down", "interface {name} is down", name=name)
-    return "" if link.carrier else msg("check.interface_no_carrier", "interface {name} has no carrier", name=name)
+        return msg("check.interface_down", t"interface {name} is down")
+    return "" if link.carrier else msg("check.interface_no_carrier", t"interface {name} has no carrier")

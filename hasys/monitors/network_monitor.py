@@ -321,10 +321,7 @@ class NetworkMonitor:
             fault = state.health.evaluate_fault(self._link_error(name), state.neighbors, now)
             if fault is None and self._links.error:  # possibly stale state must not move groups
                 message = msg(
-                    "network_check.stale_state",
-                    "{error}: the state of interface {name} may be stale",
-                    error=self._links.error,
-                    name=name,
+                    "network_check.stale_state", t"{self._links.error}: the state of interface {name} may be stale"
                 )
                 fault = InterfaceFault(name, FaultLevel.UNSTEADY, message)
             if fault is not None:

@@ -66,7 +66,7 @@ class ProcessCountCheck(Check):
             msg("check.process_count", "{bound} processes match {pattern}", bound=violation, pattern=self._matcher.text)
             if violation
             else "",
-            msg("check.processes_found", "{count} found", count=count),
+            msg("check.processes_found", t"{count} found"),
             float(count),
             "processes",
         )

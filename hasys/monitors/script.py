@@ -53,7 +53,7 @@ class ScriptCheck(Check):
         error = concat(
             spec.command[0],
             ": ",
-            msg("check.still_starting", "{outcome}: not ready yet (starting or recovering)", outcome=outcome)
+            msg("check.still_starting", t"{outcome}: not ready yet (starting or recovering)")
             if is_starting
             else outcome,
         )

@@ -71,35 +71,27 @@ class ServiceCheck(Check):
         if "auto-restart" in sub_state:
             reaction = self._spec.hung if result in HUNG_RESULTS else self._spec.restarting
             return self._failure_result(
-                msg("check.unit_restarting", "systemd is restarting {unit} ({result})", unit=unit, result=result),
+                msg("check.unit_restarting", t"systemd is restarting {unit} ({result})"),
                 reaction,
             )
         if active_state == "failed" or (active_state == "deactivating" and result not in ("", "success")):
             if result in HUNG_RESULTS:
-                return self._failure_result(
-                    msg("check.unit_hung", "{unit} hung ({result})", unit=unit, result=result), self._spec.hung
-                )
-            return self._failure_result(
-                msg("check.unit_crashed", "{unit} crashed ({result})", unit=unit, result=result), self._spec.crashed
-            )
+                return self._failure_result(msg("check.unit_hung", t"{unit} hung ({result})"), self._spec.hung)
+            return self._failure_result(msg("check.unit_crashed", t"{unit} crashed ({result})"), self._spec.crashed)
         return None
 
     def _evaluate_unit(self, unit: str, properties: UnitStatus) -> CheckResult:
         active_state = properties["ActiveState"]
         if properties["LoadState"] == "not-found":
-            return self._failure_result(
-                msg("check.unit_missing", "{unit} does not exist", unit=unit), self._spec.not_started
-            )
+            return self._failure_result(msg("check.unit_missing", t"{unit} does not exist"), self._spec.not_started)
         if properties["LoadState"] == "masked" and active_state == "inactive":
-            return self._failure_result(msg("check.unit_masked", "{unit} is masked", unit=unit), self._spec.not_started)
+            return self._failure_result(msg("check.unit_masked", t"{unit} is masked"), self._spec.not_started)
         if (failure := self._detect_unexpected_exit(unit, properties)) is not None:
             return failure
         if active_state in RUNNING_STATES:
             return CheckResult()
         if active_state in STOPPED_STATES:
-            return self._failure_result(
-                msg("check.unit_not_started", "{unit} is not started", unit=unit), self._spec.not_started
-            )
+            return self._failure_result(msg("check.unit_not_started", t"{unit} is not started"), self._spec.not_started)
         return self._failure_result(
             msg(
                 "check.unit_unknown_state",

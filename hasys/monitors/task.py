@@ -153,12 +153,7 @@ class MonitorTask:
     async def _restart(self, evaluator: CheckResultEvaluator, verdict: Verdict, result: CheckResult) -> None:
         """Make one restart attempt and record its outcome as an event."""
         await anyio.sleep(verdict.restart_delay or 0.0)
-        attempt = msg(
-            "check.restart_attempt",
-            "restart {restarts} of {retries}",
-            restarts=verdict.restarts,
-            retries=self._policy.restart_policy.retries,
-        )
+        attempt = msg("check.restart_attempt", t"restart {verdict.restarts} of {self._policy.restart_policy.retries}")
         try:
             outcome = await self._callbacks.restart()
         except HasysError as e:

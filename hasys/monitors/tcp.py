@@ -33,7 +33,7 @@ class TcpCheck(Check):
         self._resolver = resolver
 
     async def run(self) -> CheckResult:
-        target = msg("check.tcp_target", "{host} port {port}", host=self._resolver.host, port=self._spec.port)
+        target = msg("check.tcp_target", t"{self._resolver.host} port {self._spec.port}")
         try:
             addresses = await self._resolver.resolve()
         except ResolutionError as e:
@@ -42,18 +42,14 @@ class TcpCheck(Check):
         try:
             stream = await _open_stream(addresses, self._spec.port, is_local=self._is_local)
         except OSError as e:
-            return CheckResult(
-                msg("check.connection_failed", "cannot connect to {target}", target=target), _describe_error(e)
-            )
+            return CheckResult(msg("check.connection_failed", t"cannot connect to {target}"), _describe_error(e))
         async with stream:
             if self._spec.send:
                 await stream.send(self._spec.send.encode())
             is_expected = not self._spec.expect or await self._receive_expected(stream)
         elapsed_ms = (time.monotonic() - started_at) * 1000
         return CheckResult(
-            ""
-            if is_expected
-            else msg("check.unexpected_response", "{target} did not send the expected response", target=target),
+            "" if is_expected else msg("check.unexpected_response", t"{target} did not send the expected response"),
             f"{elapsed_ms:.0f} ms",
             elapsed_ms,
             "ms",

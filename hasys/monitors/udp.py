@@ -34,12 +34,5 @@ class UdpCheck(Check):
             if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED:
                 self._refused_at = anyio.current_time()
         if result.ok and anyio.current_time() - self._refused_at < REFUSAL_VALID_SECONDS:
-            return CheckResult(
-                msg(
-                    "check.udp_refused",
-                    "{address} port {port} refuses datagrams",
-                    address=self._address,
-                    port=self._port,
-                )
-            )
+            return CheckResult(msg("check.udp_refused", t"{self._address} port {self._port} refuses datagrams"))
         return result

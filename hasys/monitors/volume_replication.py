@@ -36,9 +36,7 @@ class ReplicationCheck(Check):
     async def run(self) -> CheckResult:
         name_and_device = self._agent.replicated_volumes(self._group).get(self._spec.volume)
         if name_and_device is None:
-            return CheckResult(
-                msg("check.volume_missing", "the group has no replicated volume {volume}", volume=self._spec.volume)
-            )
+            return CheckResult(msg("check.volume_missing", t"the group has no replicated volume {self._spec.volume}"))
         try:
             volume = await drbd.read_volume(*name_and_device, self._run_command, self._paths)
         except StatusParseError as e:
@@ -59,7 +57,7 @@ class ReplicationCheck(Check):
         errors = (
             []
             if volume.disk in accepted_states
-            else [msg("check.volume_local_disk", "the local disk is {disk}", disk=volume.disk)]
+            else [msg("check.volume_local_disk", t"the local disk is {volume.disk}")]
         )
         for peer in volume.replicas:
             if not peer.is_connected and not self._spec.disconnected_allowed:
@@ -72,7 +70,7 @@ class ReplicationCheck(Check):
                     )
                 )
             elif peer.is_connected and peer.disk not in accepted_states:
-                errors.append(msg("check.volume_peer_disk", "the disk of {peer} is {disk}", peer=peer, disk=peer.disk))
+                errors.append(msg("check.volume_peer_disk", t"the disk of {peer} is {peer.disk}"))
         if allows_partial_sync and volume.percent_in_sync < self._spec.in_sync:
             errors.append(
                 msg("check.volume_below_in_sync", "less than {percent} % in sync", percent=self._spec.in_sync)

@@ -145,7 +145,7 @@ def execute_command(name: str, groups: Sequence[str], node: str, run_task: Calla
         status = await cluster.status()
         specs = build_operations(name, groups, node, status)
         if not specs:
-            lines.append(msg("command_file.no_matching_group", "the command applies to no group on {node}", node=node))
+            lines.append(msg("command_file.no_matching_group", t"the command applies to no group on {node}"))
         for spec in specs:
             try:
                 operation = await run_operation(cluster, spec, OPERATION_TIMEOUT_SECONDS)

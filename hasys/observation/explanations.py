@@ -14,7 +14,7 @@ def round_seconds(seconds: float) -> int:
 def explain_fault(node: str, group: str, guard_status: GuardStatus, *, is_here: bool) -> str:
     """Return what the guard knows of a broken node, or of writes that wait, or "" if it knows of neither."""
     if cause := guard_status.get("yielded", {}).get(group):
-        return msg("local_override.yielded", "{node} has stepped aside for its peer: {cause}", node=node, cause=cause)
+        return msg("local_override.yielded", t"{node} has stepped aside for its peer: {cause}")
     peer_fault, gateway = guard_status.get("peer_fault", ""), guard_status.get("gateway", {})
     if not is_here:
         advice = msg(
@@ -34,10 +34,8 @@ def explain_fault(node: str, group: str, guard_status: GuardStatus, *, is_here: 
             )
         return msg(
             "local_override.writes_wait",
-            "replicated writes wait until the router's echoes prove that the other node cannot take over; if that "
-            "node is off, run 'hasys failover {group} --force --to {node}'",
-            group=group,
-            node=node,
+            t"replicated writes wait until the router's echoes prove that the other node cannot take over; if that "
+            t"node is off, run 'hasys failover {group} --force --to {node}'",
         )
     write_error = gateway.get("write_error", "")
     fault = "" if group in guard_status.get("unaffected", ()) else guard_status.get("fault")
@@ -54,8 +52,7 @@ def explain_gateway_wait(node: str, group: str, guard_status: GuardStatus) -> st
     if gateway["peer_heard"]:
         return msg(
             "local_override.gateway_peer_alive",
-            "{node} does not take over, because the other node's heartbeats arrive; check the firewalls",
-            node=node,
+            t"{node} does not take over, because the other node's heartbeats arrive; check the firewalls",
         )
     if group in gateway["armed"]:
         return ""
@@ -65,8 +62,5 @@ def explain_gateway_wait(node: str, group: str, guard_status: GuardStatus) -> st
         cause = msg("local_override.gateway_not_armed", "the other node may have continued alone")
     return msg(
         "local_override.gateway_waits",
-        "{node} waits, because {cause}; if that node is off, run 'hasys recover {group}' on {node}",
-        node=node,
-        cause=cause,
-        group=group,
+        t"{node} waits, because {cause}; if that node is off, run 'hasys recover {group}' on {node}",
     )

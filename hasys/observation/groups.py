@@ -51,9 +51,8 @@ class ObservedGroups:
         if plan.get("frozen"):
             frozen = msg(
                 "local_override.frozen",
-                "frozen on {node} because its lease expired; it continues when contact returns, unless another "
-                "node has run it",
-                node=node,
+                t"frozen on {node} because its lease expired; it continues when contact returns, unless another "
+                t"node has run it",
             )
             _prepend_reason(view, frozen, explain_gateway_wait(node, name, self._guard))
         elif is_permitted or name in self._overrides or name in self._serving:
@@ -185,8 +184,7 @@ class ObservedGroups:
         if is_permitted and name in self._observation.failed:
             reason = msg(
                 "local_override.resource_failed",
-                "a resource has failed on {node}, and no other node can take the group",
-                node=node,
+                t"a resource has failed on {node}, and no other node can take the group",
             )
             return Phase.FAILED, join_texts("; ", [reason, *problems])
         if name not in self._serving:
@@ -196,9 +194,7 @@ class ObservedGroups:
                 node=node,
                 cause=operator,
             )
-            return Phase.STARTING, forced if is_forced else msg(
-                "placement.starting_on", "starting on {node}", node=node
-            )
+            return Phase.STARTING, forced if is_forced else msg("placement.starting_on", t"starting on {node}")
         if is_forced:
             forced = msg(
                 "local_override.running",
@@ -210,8 +206,7 @@ class ObservedGroups:
         if not self._guard["agent"]["connected"]:
             return Phase.DEGRADED, msg(
                 "placement.runs_without_agent",
-                "the group is not monitored, because the agent of {node} is not running; run 'hasys doctor' on {node}",
-                node=node,
+                t"the group is not monitored, because the agent of {node} is not running; run 'hasys doctor' on {node}",
             )
         if local_phase not in ("", Phase.RUNNING) or (local_phase and degraded):
             restarting = msg("observation.restarting", "a resource is restarting")

@@ -70,7 +70,7 @@ class OwnLinks:
         if ipaddress.ip_address(address := _canonical(address)).is_loopback:
             return ""
         if address not in self.addresses:  # NetworkManager and systemd-networkd remove it when the carrier is lost.
-            return msg("own_links.address_missing", "no interface has the address {address}", address=address)
+            return msg("own_links.address_missing", t"no interface has the address {address}")
         return self._describe_link(self.addresses[address])
 
     def _describe_link(self, name: str) -> str:

@@ -19,7 +19,7 @@ def add_observation(status: api.StatusResponse, observation: NodeObservation, on
     if observation.guard is None:
         return
     groups = ObservedGroups(observation, [node.name for node in status.nodes if node.state != NodeState.LOST])
-    reason = msg("group_status.no_quorum", "{node} cannot reach a majority", node=observation.node)
+    reason = msg("group_status.no_quorum", t"{observation.node} cannot reach a majority")
     for name in sorted(groups.list_names() - {view.name for view in status.groups}):
         if only in ("", name) and not is_instance(name):
             set_prose(status.groups.add(name=name, phase=Phase.BLOCKED.value), reason=reason)

@@ -40,9 +40,9 @@ def find_agent(agent: str) -> Path:
     if _is_program(path):
         return path
     if os.path.isfile(path):
-        raise AgentError(msg("ocf.agent_not_executable", "{path} is not executable; run chmod 755 on it", path=path))
+        raise AgentError(msg("ocf.agent_not_executable", t"{path} is not executable; run chmod 755 on it"))
     raise AgentError(
-        msg("ocf.agent_not_installed", "{agent} is not installed on this node", agent=agent) + _installation_hint(agent)
+        msg("ocf.agent_not_installed", t"{agent} is not installed on this node") + _installation_hint(agent)
     )
 
 
@@ -73,7 +73,7 @@ def _read_metadata(agent: str, path: Path, version: object) -> Metadata:
         raise AgentError(f"{path}: {error.strerror}") from None
     if result.status and b"</resource-agent>" not in result.stdout_bytes:
         reason = exit_reason(result.stderr)
-        message = msg("ocf.metadata_failed", "meta-data exited with status {status}", status=result.status)
+        message = msg("ocf.metadata_failed", t"meta-data exited with status {result.status}")
         raise AgentError(message + (program_output(f" ({reason})") if reason else ""))
     metadata = parse_metadata(result.stdout_bytes)
     return replace(metadata, undeclared=_find_parameters_in_source(path) - {p.name for p in metadata.parameters})

@@ -97,9 +97,7 @@ def parse_metadata(text: str | bytes) -> Metadata:
     version = (root.findtext("version") or "").strip() or "1.0"
     # Some agents give their own version here, such as 0.1, so only a later major version is an error.
     if re.match(r"([2-9]|[1-9]\d+)\.", version):
-        raise AgentError(
-            msg("ocf.api_version", "it requires version {version} of the OCF API, and hasys has 1.1", version=version)
-        )
+        raise AgentError(msg("ocf.api_version", t"it requires version {version} of the OCF API, and hasys has 1.1"))
     parameters = {element.get("name", ""): element for element in root.iterfind("parameters/parameter")}
     return Metadata(
         name=root.get("name", ""),

@@ -37,10 +37,10 @@ def check_parameters(
     problems = []
     for name in sorted({*parameters, *(secret_names or ())} - GENERIC_PARAMETERS - metadata.undeclared):
         if (parameter := metadata.parameter(name)) is None:
-            message = msg("ocf.unknown_parameter", "the agent has no parameter {name!r}", name=name)
+            message = msg("ocf.unknown_parameter", t"the agent has no parameter {name!r}")
             problems.append(ParameterProblem(name, message + did_you_mean_suffix(name, known)))
         elif name in parameters and name in (secret_names or ()):
-            message = msg("ocf.parameter_twice", "parameter {name} is also set in secretFile; remove one", name=name)
+            message = msg("ocf.parameter_twice", t"parameter {name} is also set in secretFile; remove one")
             problems.append(ParameterProblem(name, message))
         elif message := check_value(parameter, parameters.get(name, "")):
             problems.append(ParameterProblem(name, message))
@@ -75,15 +75,14 @@ def find_warnings(metadata: Metadata, parameters: Mapping[str, str]) -> list[Par
     for name in sorted(parameters):
         parameter = metadata.parameter(name)
         if parameter is not None and parameter.deprecated:
-            message = msg("ocf.deprecated_parameter", "parameter {name} is deprecated", name=name)
+            message = msg("ocf.deprecated_parameter", t"parameter {name} is deprecated")
             if parameter.replaced_with:
                 message += msg("ocf.use_instead", "; use {names}", names=", ".join(parameter.replaced_with))
             warnings.append(ParameterProblem(name, message))
         if is_secret_name(name) and parameters[name]:
             message = msg(
                 "ocf.secret_in_manifest",
-                "parameter {name} is visible to every user of the cluster; move it to secretFile",
-                name=name,
+                t"parameter {name} is visible to every user of the cluster; move it to secretFile",
             )
             warnings.append(ParameterProblem(name, message))
     return warnings
@@ -110,7 +109,7 @@ def _find_missing(metadata: Metadata, present: Collection[str]) -> Iterator[Para
     for parameter in metadata.parameters:
         is_needed = parameter.required and not parameter.default and not parameter.deprecated
         if is_needed and parameter.name not in present and parameter.name not in replaced:
-            message = msg("ocf.missing_parameter", "parameter {name} is required", name=parameter.name)
+            message = msg("ocf.missing_parameter", t"parameter {parameter.name} is required")
             yield ParameterProblem(parameter.name, message)
 
 

@@ -32,13 +32,13 @@ def reconcile(builder: DecisionBuilder, name: str) -> PhaseOverride:
     assert adoption is not None
     if adoption.phase is AdoptionPhase.TAKING_OVER:
         if not assigned and adoption.holder in builder.nodes:
-            cause = msg("placement.adopted_in_place", "it was running there under {product}", product=adoption.product)
+            cause = msg("placement.adopted_in_place", t"it was running there under {adoption.product}")
             builder.set_group_assignment(name, group.assignment.move_to(adoption.holder, cause, revoke=False))
             builder.add_group_event(name, "GroupAssigned", node=adoption.holder, cause=cause)
         return None
     if adoption.phase is AdoptionPhase.DETACHING and assigned:
         return Phase.STOPPING, explain_pending_handover(group)  # The guard fences the group if its grant ends now.
     if assigned:
-        cause = msg("placement.handed_back", "it was handed back to {product}", product=adoption.product)
+        cause = msg("placement.handed_back", t"it was handed back to {adoption.product}")
         builder.set_group_assignment(name, group.assignment.move_to("", cause, revoke=True))
     return Phase.STOPPED, explain_pending_handover(group)

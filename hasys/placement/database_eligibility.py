@@ -93,8 +93,7 @@ def explain_replica(node: str, name: str, group: Group, view: ClusterView, *, al
     else:
         reason = msg(
             "placement.asynchronous_replica",
-            "its replica is asynchronous and may lack commits that {primary} has",
-            primary=record.primary,
+            t"its replica is asynchronous and may lack commits that {record.primary} has",
         )
     return reason and concat(name, ": ", reason)
 

@@ -155,10 +155,7 @@ def explain_missing_writes(node: str, group: Group, view: ClusterView) -> str:
             if is_inconsistent(node, group)
             else ""
         )
-        return (
-            msg("placement.directories_in_sync_only_on", "the directories are in sync only on {names}", names=names)
-            + detail
-        )
+        return msg("placement.directories_in_sync_only_on", t"the directories are in sync only on {names}") + detail
     if record.kept and (reason := explain_unseen_writes(record.writer, node, view)):
         return reason
     if record.permitted == node:
@@ -490,8 +487,7 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
         names = ", ".join(sorted(node.name for node in unreported))
         cause = msg(
             "placement.directory_replica_started_lossy",
-            "no contact with {names}, and the local directory replica may have lost unsynced writes",
-            names=names,
+            t"no contact with {names}, and the local directory replica may have lost unsynced writes",
         )
         if _may_primary_have_final_writes(group, view):
             cause = msg(

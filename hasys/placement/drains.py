@@ -20,8 +20,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
         if not node.seen.boot_id:
             return msg(
                 "placement.drain_guard_unreachable",
-                "the guard of {node} is unreachable, so there is nothing to hand over",
-                node=op.node,
+                t"the guard of {op.node} is unreachable, so there is nothing to hand over",
             )
         builder.set_node_record(op.node, replace(node.record, shutdown_boot_id=node.seen.boot_id))
     elif not node.record.drained:
@@ -39,12 +38,12 @@ def undrain(builder: DecisionBuilder, op: Operation) -> str:
         if other.record.job_wait_until and not other.group and other.node == op.node:
             builder.finish_operation(other, False, _describe_cancellation(op.node))
     builder.add_node_event(op.node, "NodeUndrained", actor=op.actor, cause=op.cause)
-    builder.finish_operation(op, True, msg("placement.undrained", "{node} can take groups again", node=op.node))
+    builder.finish_operation(op, True, msg("placement.undrained", t"{op.node} can take groups again"))
     return ""
 
 
 def _describe_cancellation(node: str) -> str:
-    return msg("placement.drain_cancelled", "{node} was undrained before the drain finished", node=node)
+    return msg("placement.drain_cancelled", t"{node} was undrained before the drain finished")
 
 
 def groups_on_node(builder: DecisionBuilder, node: str) -> list[Group]:
@@ -75,7 +74,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     if not (remaining or node.record.shutdown_boot_id):
         remaining = [group for group in builder.groups.values() if promotable_eligibility.may_return_to(op.node, group)]
     if not remaining:
-        builder.finish_operation(op, True, msg("placement.drain_finished", "{node} has no groups", node=op.node))
+        builder.finish_operation(op, True, msg("placement.drain_finished", t"{op.node} has no groups"))
         return
     stuck = [
         group

@@ -53,14 +53,14 @@ def explain_not_ready(instance: Group, view: ClusterView) -> str:
     assignment, node = instance.assignment, instance.candidates[0].node
     info = view.nodes.get(node)
     if info is None:
-        return msg("placement.node_not_member", "{node} is not a member", node=node)
+        return msg("placement.node_not_member", t"{node} is not a member")
     condition = condition_of(info, view)
     if condition.is_lost:
-        return msg("placement.node_lost", "{node} is lost: {reason}", node=node, reason=condition.reason)
+        return msg("placement.node_lost", t"{node} is lost: {condition.reason}")
     if instance.deleting or not assignment.node:
         return instance.record.reason or msg("placement.instance_not_started", "not started yet")
     if info.seen.released.get(instance.name, 0) >= assignment.epoch:
-        return msg("placement.fenced_by_guard", "fenced by the guard of {node}", node=node)
+        return msg("placement.fenced_by_guard", t"fenced by the guard of {node}")
     for resource in instance.resources:
         if resource.essential and not resource.deleting:
             state = resource.state if instance.is_resource_report_current(resource) else ResourceState.STARTING

@@ -59,7 +59,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
     """Start a fence operation, which the executing agent then picks up. Return the reason if it is refused."""
     if _is_target_back_or_removed(builder, op):
         builder.finish_fence_operation(op.node)
-        return msg("placement.fence_target_back", "{node} is reachable again", node=op.node)
+        return msg("placement.fence_target_back", t"{op.node} is reachable again")
     builder.start_operation(op)
     return ""
 

@@ -185,7 +185,7 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     """
     group = builder.groups[name]
     if phase_override is None and group.assignment.node and has_stale_reports(group, builder.view):
-        phase_override = Phase.STARTING, msg("placement.starting_on", "starting on {node}", node=group.assignment.node)
+        phase_override = Phase.STARTING, msg("placement.starting_on", t"starting on {group.assignment.node}")
     state = phase_override or phase_of(group, moved=builder.has_new_epoch(name))
     phase, reason, typed = state if len(state) == 3 else (*state, NO_REASON)
     may_be_restarting = phase_override is None and phase in (Phase.STARTING, Phase.DEGRADED)

@@ -117,7 +117,7 @@ def _phase_from_resources(group: Group, *, moved: bool) -> tuple[Phase, str]:
     return (
         (Phase.FAILING_OVER, assignment.cause)
         if took_over
-        else (Phase.STARTING, msg("placement.starting_on", "starting on {node}", node=assignment.node))
+        else (Phase.STARTING, msg("placement.starting_on", t"starting on {assignment.node}"))
     )
 
 

@@ -206,7 +206,7 @@ def _list_unreachable_voters(node: str, view: ClusterView) -> tuple[str, ...]:
 def describe_quorum_loss(node: str, view: ClusterView) -> str:
     """Describe the consequence of losing a node that is needed for a majority."""
     unreachable = _list_unreachable_voters(node, view)
-    return msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node=node) + (
+    return msg("placement.quorum_depends_on_node", t"quorum would be lost without {node}") + (
         ": " + msg("placement.voters_unreachable", "{names} unreachable", names=", ".join(unreachable))
         if unreachable
         else ""

@@ -144,12 +144,10 @@ def explain_rule_at(node: str, group: Group, view: ClusterView) -> str:
         return ""
     rule = _explain_own_rule(node, group, view)
     if other.assignment.node:
-        return msg(
-            "placement.rule_assigned", "{rule}, which is assigned to {node}", rule=rule, node=other.assignment.node
-        )
+        return msg("placement.rule_assigned", t"{rule}, which is assigned to {other.assignment.node}")
     if other.assignment.stopped:
-        return msg("placement.rule_stopped", "{rule}, which is stopped", rule=rule)
-    return msg("placement.rule_unassigned", "{rule}, which has no node", rule=rule)
+        return msg("placement.rule_stopped", t"{rule}, which is stopped")
+    return msg("placement.rule_unassigned", t"{rule}, which has no node")
 
 
 def count_unmet_preferences(node: str, group: Group, view: ClusterView) -> int:

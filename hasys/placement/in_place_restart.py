@@ -30,13 +30,12 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
     if not is_held or op.executor != group.assignment.node or not _is_available(builder, op.executor):
         return msg(
             "restart.not_serving",
-            "{group} is starting or moving, or its node does not respond; see 'hasys status {group}'",
-            group=op.group,
+            t"{op.group} is starting or moving, or its node does not respond; see 'hasys status {op.group}'",
         )
     if find_running(group, builder.view) is not None:
-        return msg("restart.in_progress", "{group} is already restarting", group=op.group)
+        return msg("restart.in_progress", t"{op.group} is already restarting")
     if cause := explain_maintenance(group, builder.view):
-        return msg("restart.in_maintenance", "{cause}; end that with 'hasys maintenance off' first", cause=cause)
+        return msg("restart.in_maintenance", t"{cause}; end that with 'hasys maintenance off' first")
     builder.start_operation(op, group.assignment.epoch)
     return ""
 
@@ -58,7 +57,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     elif group.phase in (Phase.FAILED, Phase.BLOCKED) and not _is_available(builder, op.executor):
         builder.finish_operation(op, False, group.record.reason, op.record.epoch)
     elif builder.check_deadline_or_schedule(deadline):
-        message = msg("restart.overdue", "{group} is still restarting; see 'hasys status {group}'", group=op.group)
+        message = msg("restart.overdue", t"{op.group} is still restarting; see 'hasys status {op.group}'")
         builder.finish_operation(op, False, message, op.record.epoch)
     else:
         return

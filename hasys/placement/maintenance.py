@@ -36,7 +36,7 @@ def set_mode(builder: DecisionBuilder, op: Operation) -> str:
             "{group} is restarting, and its programs will start again; repeat this command when the restart has ended",
             group=restarting,
         )
-    requester = msg("maintenance.requested_by", "requested by {actor}", actor=op.actor)
+    requester = msg("maintenance.requested_by", t"requested by {op.actor}")
     cause = requester + (concat(": ", op.reason) if op.reason else "")
     stored = cause if is_on else ""
     message = _describe(op.group or op.node, is_on=is_on)
@@ -69,5 +69,5 @@ def _find_restarting_group(op: Operation, view: ClusterView) -> str:
 
 def _describe(name: str, *, is_on: bool) -> str:
     if is_on:
-        return msg("maintenance.is_on", "{name} is in maintenance mode", name=name)
-    return msg("maintenance.is_off", "{name} is not in maintenance mode", name=name)
+        return msg("maintenance.is_on", t"{name} is in maintenance mode")
+    return msg("maintenance.is_off", t"{name} is not in maintenance mode")

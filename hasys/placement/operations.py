@@ -169,9 +169,9 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
     if needs_group:
         group = builder.groups.get(op.group)
         if group is None:
-            return msg("placement.group_not_found", "group {group} does not exist", group=op.group)
+            return msg("placement.group_not_found", t"group {op.group} does not exist")
         if group.deleting:
-            return msg("placement.group_being_deleted", "group {group} is being deleted", group=op.group)
+            return msg("placement.group_being_deleted", t"group {op.group} is being deleted")
         if handover := adoptions.explain_pending_handover(group):
             return handover
         if (
@@ -181,13 +181,11 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
         ):
             return msg(
                 "placement.group_is_stopped",
-                "{group} is stopped ({cause}); run 'hasys start {group}'",
-                group=op.group,
-                cause=group.assignment.cause,
+                t"{op.group} is stopped ({group.assignment.cause}); run 'hasys start {op.group}'",
             )
     if (op.node or not needs_group) and op.node not in builder.nodes:
         return (
-            msg("placement.node_not_found", "node {node} does not exist", node=op.node)
+            msg("placement.node_not_found", t"node {op.node} does not exist")
             if op.node
             else msg("placement.node_not_specified", "no node is specified")
         )
@@ -237,7 +235,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
     if group.is_moving:
         return _describe_move_in_progress(group)
     if op.node and op.node == assignment.node:
-        return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
+        return msg("placement.already_on_node", t"{op.group} is already on {op.node}")
     if reason := rule_enforcement.explain_refused_switchover(group, builder.view):
         return reason
     if op.node:
@@ -253,13 +251,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
             op.node, replicated_data.assume_prepared(group, op.node, builder.view), builder.view
         )
         if reason:
-            return msg(
-                "placement.node_cannot_take",
-                "{node} cannot take {group}: {reason}",
-                node=op.node,
-                group=op.group,
-                reason=reason,
-            )
+            return msg("placement.node_cannot_take", t"{op.node} cannot take {op.group}: {reason}")
     target = op.node or node_selection.select_node(group, builder.view, without=[assignment.node])
     if not target:
         return msg(
@@ -319,9 +311,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def _describe_other_move(group: str, node: str, reason: str) -> str:
-    return msg(
-        "placement.moved_elsewhere", "{group} moved to {node} instead: {reason}", group=group, node=node, reason=reason
-    )
+    return msg("placement.moved_elsewhere", t"{group} moved to {node} instead: {reason}")
 
 
 def _describe_move_in_progress(group: Group) -> str:
@@ -364,7 +354,7 @@ def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
         builder.finish_operation(op, True, msg("placement.stop_expired", "the timed stop has expired"))
         return ""
     if op.actor == f"agent/{op.node}" and op.node != (group.quorum_override_holder or assignment.node):
-        return msg("placement.stop_outdated", "{node} no longer holds {group}", node=op.node, group=op.group)
+        return msg("placement.stop_outdated", t"{op.node} no longer holds {op.group}")
     if group.is_moving:
         return "" if rule_enforcement.try_stop_while_yielding(builder, op) else _describe_move_in_progress(group)
     is_lost = assignment.node in builder.nodes and builder.get_node_condition(assignment.node).is_lost
@@ -444,7 +434,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             names=", ".join(group.nodes_by_priority),
         )
     if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
-        return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
+        return msg("placement.already_on_node", t"{op.group} is already on {op.node}")
     node = builder.nodes[op.node]
     is_forbidden = bool(group_rules.find_obstacle(op.node, group, builder.view))
     is_forbidden |= builder.view.is_excluded(op.node) and group_rules.has_live_holder(group, builder.view)
@@ -469,8 +459,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     if any(data.is_inconsistent(op.node) for data in all_data) and not op.accept_inconsistent:
         mixed = msg(
             "placement.replica_inconsistent",
-            "its replica is inconsistent (a mix of old and new files), and {group} might fail to start from it",
-            group=op.group,
+            t"its replica is inconsistent (a mix of old and new files), and {op.group} might fail to start from it",
         )
         return msg(
             "placement.needs_accept_mixture",
@@ -508,7 +497,7 @@ def _force_node_role(builder: DecisionBuilder, op: Operation) -> str:
             builder.finish_operation(
                 op,
                 True,
-                msg("placement.is_active", "{node} is Active for {group}", node=op.node, group=op.group),
+                msg("placement.is_active", t"{op.node} is Active for {op.group}"),
                 group.assignment.epoch,
             )
             return ""
@@ -519,7 +508,7 @@ def _force_node_role(builder: DecisionBuilder, op: Operation) -> str:
         builder.finish_operation(
             op,
             True,
-            msg("placement.is_not_active", "{node} is not Active for {group}", node=op.node, group=op.group),
+            msg("placement.is_not_active", t"{op.node} is not Active for {op.group}"),
             group.assignment.epoch,
         )
         return ""
@@ -554,12 +543,7 @@ def _begin_retry(builder: DecisionBuilder, op: Operation) -> str:
     if rolling_restart.retry_instances(builder, op):
         return ""
     if group.phase is not Phase.RUNNING and assignment.node and builder.get_node_condition(assignment.node).is_lost:
-        return msg(
-            "placement.retry_node_lost",
-            "{node} is lost; run 'hasys switchover {group}'",
-            node=assignment.node,
-            group=op.group,
-        )
+        return msg("placement.retry_node_lost", t"{assignment.node} is lost; run 'hasys switchover {op.group}'")
     if cleared := ", ".join(sorted(group.record.failures)):
         builder.set_group_record(op.group, replace(group.record, failures={}))
     if group.phase is Phase.RUNNING:
@@ -572,9 +556,7 @@ def _begin_retry(builder: DecisionBuilder, op: Operation) -> str:
         builder.finish_operation(
             op,
             True,
-            message
-            if cleared
-            else msg("placement.nothing_to_retry", "{group} has no failures to retry", group=op.group),
+            message if cleared else msg("placement.nothing_to_retry", t"{op.group} has no failures to retry"),
             assignment.epoch,
         )
         return ""
@@ -591,7 +573,7 @@ def _begin_retry(builder: DecisionBuilder, op: Operation) -> str:
 def _track_group_operation(builder: DecisionBuilder, op: Operation) -> None:
     group = builder.groups.get(op.group)
     if group is None:
-        builder.finish_operation(op, False, msg("placement.group_deleted", "group {group} was deleted", group=op.group))
+        builder.finish_operation(op, False, msg("placement.group_deleted", t"group {op.group} was deleted"))
         return
     assignment = group.assignment
     if group.owner and assignment.epoch < op.record.epoch:
@@ -605,12 +587,7 @@ def _track_group_operation(builder: DecisionBuilder, op: Operation) -> None:
             (
                 _describe_other_move(op.group, assignment.node, reason)
                 if assignment.node
-                else msg(
-                    "placement.unassigned_instead",
-                    "{group} was left without a node instead: {reason}",
-                    group=op.group,
-                    reason=reason,
-                )
+                else msg("placement.unassigned_instead", t"{op.group} was left without a node instead: {reason}")
             ),
             op.record.epoch,
         )
@@ -629,11 +606,7 @@ def _track_group_operation(builder: DecisionBuilder, op: Operation) -> None:
         )
     elif op.type is OperationType.STOP and group.phase is Phase.STOPPED:
         parts = (
-            msg(
-                "placement.stopped_until_start",
-                "{group} is stopped until you run 'hasys start {group}'",
-                group=op.group,
-            ),
+            msg("placement.stopped_until_start", t"{op.group} is stopped until you run 'hasys start {op.group}'"),
             group_dependencies.running_dependents_warning(op.group, builder.groups),
             rule_enforcement.stopping_followers_warning(op.group, builder.view),
         )
@@ -673,9 +646,9 @@ def _pause_or_resume(builder: DecisionBuilder, op: Operation) -> str:
         cause = join_texts("; ", filter(None, (program_output(op.reason), cause)))
         builder.add_group_event(op.group, "GroupPaused" if paused else "GroupResumed", actor=op.actor, cause=cause)
     message = (
-        msg("placement.paused", "automatic failover of {group} is paused", group=op.group)
+        msg("placement.paused", t"automatic failover of {op.group} is paused")
         if paused
-        else msg("placement.resumed", "{group} is resumed", group=op.group)
+        else msg("placement.resumed", t"{op.group} is resumed")
     )
     builder.finish_operation(op, True, message, builder.groups[op.group].assignment.epoch)
     return ""
@@ -685,12 +658,11 @@ def _confirm_node_powered_off(builder: DecisionBuilder, op: Operation) -> str:
     if builder.get_node_condition(op.node).state is not NodeState.LOST:
         return msg(
             "placement.fence_confirm_node_alive",
-            "{node} is still running: its guard is responding; power it off first",
-            node=op.node,
+            t"{op.node} is still running: its guard is responding; power it off first",
         )
     fencing.record_powered_off(builder, op.node)
     builder.add_node_event(op.node, "FenceConfirmed", actor=op.actor, cause=op.cause)
-    message: str = msg("placement.fence_confirmed", "{node} is now treated as powered off", node=op.node)
+    message: str = msg("placement.fence_confirmed", t"{op.node} is now treated as powered off")
     if builder.view.may_serve_unseen(op.node):
         message += "; " + msg(
             "placement.keep_off_until_connected",
@@ -734,7 +706,7 @@ def _track_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
         builder.finish_operation(
             op,
             False,
-            msg("placement.drill_interrupted", "the drill was interrupted because {node} is lost", node=op.node),
+            msg("placement.drill_interrupted", t"the drill was interrupted because {op.node} is lost"),
         )
         return
     if builder.check_deadline_or_schedule(builder.wait_start_time(op.since) + op.timeout + REPORT_GRACE_SECONDS):
@@ -743,9 +715,7 @@ def _track_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
             False,
             msg(
                 "placement.command_no_result",
-                "{command}: {node} did not report a result; the command may have run",
-                command=op.command,
-                node=op.node,
+                t"{op.command}: {op.node} did not report a result; the command may have run",
             ),
         )
 

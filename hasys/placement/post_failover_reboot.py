@@ -53,12 +53,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         builder.add_node_event(
             name,
             "NodeRebooting",
-            cause=msg(
-                "placement.reboot_after_failover",
-                "{group} failed over: {cause}",
-                group=pending.group,
-                cause=pending.cause,
-            ),
+            cause=msg("placement.reboot_after_failover", t"{pending.group} failed over: {pending.cause}"),
         )
 
 

@@ -31,7 +31,7 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
         return False
     if builder.check_deadline_or_schedule(discovery_deadline(builder.view)):
         override_epoch = group.seen.override_epochs[node]
-        cause = msg("placement.override_adopted", "{node} was already running the group", node=node)
+        cause = msg("placement.override_adopted", t"{node} was already running the group")
         builder.set_group_assignment(name, group.assignment.adopt_override(node, override_epoch, cause))
         builder.add_group_event(
             name,
@@ -84,9 +84,8 @@ def _block_on_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride
                 node,
                 msg(
                     "placement.lost_override_holder",
-                    "{node} may still hold the group under a quorum override; start {node}, or make sure that "
-                    "it is powered off and run 'hasys fence-confirm {node}'",
-                    node=node,
+                    t"{node} may still hold the group under a quorum override; start {node}, or make sure that "
+                    t"it is powered off and run 'hasys fence-confirm {node}'",
                 ),
             )
         if node and not has_override and not _may_guard_be_starting(builder):
@@ -94,9 +93,8 @@ def _block_on_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride
                 node,
                 msg(
                     "placement.lost_holder",
-                    "{node} may still hold the group; start {node}, or make sure that it is powered off and "
-                    "run 'hasys fence-confirm {node}'",
-                    node=node,
+                    t"{node} may still hold the group; start {node}, or make sure that it is powered off and "
+                    t"run 'hasys fence-confirm {node}'",
                 ),
             )
     return None
@@ -178,7 +176,7 @@ def _block_on_unreleased_holders(builder: DecisionBuilder, name: str) -> PhaseOv
     if not assignment.revoked:
         return None
     next_step = (
-        msg("placement.will_start_on", "the group starts on {node}", node=assignment.node)
+        msg("placement.will_start_on", t"the group starts on {assignment.node}")
         if assignment.node
         else msg("placement.can_be_moved", "the group can be moved")
     )

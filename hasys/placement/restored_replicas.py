@@ -93,7 +93,5 @@ def offer_forced_start(group: Group, view: ClusterView) -> tuple[str, Reason]:
         return "", NO_REASON  # A node that has just started reports within seconds.
     return "; " + msg(
         "placement.restore_needs_choice",
-        "hasys cannot prove which replica is the newest; to start from the one on {node}, run '{command}'",
-        node=node,
-        command=command,
+        t"hasys cannot prove which replica is the newest; to start from the one on {node}, run '{command}'",
     ), Reason(ReasonKind.REPLICA_CHOICE_NEEDED, (node,))

@@ -233,9 +233,7 @@ def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewher
         return None
     if is_recent and group.seen.epoch_since is not None:
         builder.check_deadline_or_schedule(group.seen.epoch_since + REFENCE_SECONDS)
-        return Phase.FAILED, msg(
-            "placement.fenced_after_start", "{cause} (right after starting); retrying shortly", cause=cause
-        )
+        return Phase.FAILED, msg("placement.fenced_after_start", t"{cause} (right after starting); retrying shortly")
     excluded = [] if elsewhere else [candidate.node for candidate in group.candidates if candidate.node != holder]
     obstacles = node_selection.describe_ineligible_nodes(group, builder.view, without=excluded)
     text = msg(
@@ -274,7 +272,7 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
         return _stop_or_delete(
             builder,
             name,
-            msg("placement.stopped_without_target", "{cause}, and no other node can take the group", cause=cause),
+            msg("placement.stopped_without_target", t"{cause}, and no other node can take the group"),
         )
     return None
 
@@ -332,9 +330,9 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     if not builder.check_deadline_or_schedule(due):
         preconditions = node_selection.describe_unmet_preconditions(group)
         if group.owner:
-            return Phase.FAILED, msg("placement.instance_backoff", "{cause}; retrying with backoff", cause=cause)
+            return Phase.FAILED, msg("placement.instance_backoff", t"{cause}; retrying with backoff")
         return Phase.FAILED, (
-            msg("placement.retry_backoff", "{cause}; no other node is left to try, retrying with backoff", cause=cause)
+            msg("placement.retry_backoff", t"{cause}; no other node is left to try, retrying with backoff")
             + preconditions
             + node_selection.offer_manual_successor(group, builder.view)
         )
@@ -344,7 +342,7 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     _retry_on_least_failed_node(builder, name, cause, without=[holder])
     # A Running group would otherwise become Degraded, which means that it serves.
     return (
-        (Phase.FAILED, msg("placement.retrying_shortly", "{cause}; retrying shortly", cause=cause))
+        (Phase.FAILED, msg("placement.retrying_shortly", t"{cause}; retrying shortly"))
         if builder.groups[name].assignment.node == holder
         else None
     )
@@ -372,8 +370,7 @@ def _move_on_monitor_failure(builder: DecisionBuilder, name: str, cause: str) ->
             builder.view,
             msg(
                 "placement.instance_gets_no_clients",
-                "{cause}; the instance gets no clients while another node is serving",
-                cause=cause,
+                t"{cause}; the instance gets no clients while another node is serving",
             ),
         )
     if node is None:
@@ -381,7 +378,7 @@ def _move_on_monitor_failure(builder: DecisionBuilder, name: str, cause: str) ->
             group,
             builder.view,
             (
-                msg("placement.no_better_node", "{cause}; no better node is available", cause=cause)
+                msg("placement.no_better_node", t"{cause}; no better node is available")
                 + node_selection.describe_unmet_preconditions(group)
             ),
         )

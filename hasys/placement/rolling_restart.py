@@ -16,8 +16,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
     if not group.farm:
         return msg(
             "placement.restart_needs_farm",
-            "{group} is not a farm; run 'hasys stop {group}', then 'hasys start {group}'",
-            group=op.group,
+            t"{op.group} is not a farm; run 'hasys stop {op.group}', then 'hasys start {op.group}'",
         )
     for other in builder.view.operations:
         if other.type is OperationType.RESTART and other.group == op.group and other.record.is_running:
@@ -57,7 +56,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     """
     farm = builder.groups.get(op.group)
     if farm is None:
-        builder.finish_operation(op, False, msg("placement.group_deleted", "group {group} was deleted", group=op.group))
+        builder.finish_operation(op, False, msg("placement.group_deleted", t"group {op.group} was deleted"))
         return
     instances = {
         node: instance

@@ -33,10 +33,7 @@ def yield_node(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride
         if not _has_sync_timed_out(builder, group):
             pre_switchover_sync.renew_destination(builder, name, node)
             return Phase.DEGRADED, msg(
-                "placement.rule_syncing",
-                "{cause}; moving to {node} once the replica there is in sync",
-                cause=cause,
-                node=node,
+                "placement.rule_syncing", t"{cause}; moving to {node} once the replica there is in sync"
             )
         node = None
     if node is None:

@@ -59,7 +59,7 @@ def cancel(builder: DecisionBuilder, op: Operation) -> str:
     builder.finish_operation(
         target if op.is_internal else replace(target, at=0),  # An operator who cancels it needs no warning.
         False,
-        msg("placement.cancelled_by", "cancelled by {actor}", actor=op.actor)
+        msg("placement.cancelled_by", t"cancelled by {op.actor}")
         + (concat(": ", op.reason) if op.reason else "")
         + (concat(": ", progress) if (progress := target.record.message) else ""),
     )

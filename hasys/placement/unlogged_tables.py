@@ -74,8 +74,7 @@ def turn_back_if_not_copied(builder: DecisionBuilder, name: str) -> None:
 def _describe_failed_copy(node: str) -> str:
     return msg(
         "placement.unlogged_not_copied",
-        "the unlogged tables could not be copied to {node}; see the event StopFailed or the log of {node}",
-        node=node,
+        t"the unlogged tables could not be copied to {node}; see the event StopFailed or the log of {node}",
     )
 
 

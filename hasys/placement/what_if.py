@@ -196,7 +196,7 @@ def predict_link_loss(link: tuple[str, str], view: ClusterView) -> Mapping[str, 
         InterfaceFault(
             interface,
             FaultLevel.LINK,
-            msg("placement.prediction_no_carrier", "interface {interface} has no carrier", interface=interface),
+            msg("placement.prediction_no_carrier", t"interface {interface} has no carrier"),
         ),
     )
     unplugged = replace(node, seen=replace(node.seen, networks=networks, networks_since=None))

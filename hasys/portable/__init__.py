@@ -17,7 +17,6 @@ def needs_linux(what: str) -> Refused:
     return Refused(
         msg(
             "platform.needs_linux",
-            "{what} needs Linux; run it on a node of the cluster. For what works on Windows, see 'hasys help windows'",
-            what=what,
+            t"{what} needs Linux; run it on a node of the cluster. For what works on Windows, see 'hasys help windows'",
         )
     )

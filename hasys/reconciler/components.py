@@ -223,7 +223,7 @@ class Components:
     def _require_group(self, group: str) -> GroupReconciler:
         reconciler = self.groups.get(group)
         if reconciler is None:
-            raise TemporaryError(msg("agent.group_not_here", "{group} is not running on this node", group=group))
+            raise TemporaryError(msg("agent.group_not_here", t"{group} is not running on this node"))
         return reconciler
 
     def _on_guard_change(self, group: str | None) -> None:

@@ -184,9 +184,9 @@ class Agent(Components):
     def _record_group_state(self, name: str, state: GroupState) -> bool:
         stop_cause = ""
         if self._shutdown.has_begun:
-            stop_cause = msg("agent.stopped_for_shutdown", "{node} is shutting down", node=self.node)
+            stop_cause = msg("agent.stopped_for_shutdown", t"{self.node} is shutting down")
         elif name in self.context.local_stops:
-            stop_cause = msg("agent.stopped_locally", "an operator stopped it on {node}", node=self.node)
+            stop_cause = msg("agent.stopped_locally", t"an operator stopped it on {self.node}")
         self.history.on_state(name, state, failure=self.groups[name].describe_failure(), stop_cause=stop_cause)
         if state is GroupState.SERVING and not self.guard.has_leader:
             for other, group in self.cache.groups.items():

@@ -123,4 +123,4 @@ class DiskProbe:
         if not has_worked or (was_connected and self._is_connected):
             return ""
         size = format_bytes(self._meter.transferred)
-        return msg("application.disk_progress", "working on its data ({size} read or written)", size=size)
+        return msg("application.disk_progress", t"working on its data ({size} read or written)")

@@ -33,7 +33,7 @@ class AccessTimeout(TemporaryError, OSError):
     """A file system has not responded in time. Like a failed system call, this is an ``OSError``."""
 
     def __init__(self, path: Path | str) -> None:
-        super().__init__(msg("disk_threads.timeout", "access to {path} timed out; its disk may be hanging", path=path))
+        super().__init__(msg("disk_threads.timeout", t"access to {path} timed out; its disk may be hanging"))
         self.errno, self.strerror = errno.ETIMEDOUT, self.args[0]
 
     def __str__(self) -> str:

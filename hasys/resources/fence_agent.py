@@ -68,7 +68,7 @@ async def fence(spec: pb.FencingSpec) -> str:
                 await _verify_power_off(program, options, timeout)
                 steps.append(_format_action_duration("status", started_at))
             return concat(spec.agent, ": ", join_texts(", ", steps)) + (
-                msg("fence_agent.attempt", ", attempt {attempt}", attempt=attempt) if attempt > 1 else ""
+                msg("fence_agent.attempt", t", attempt {attempt}") if attempt > 1 else ""
             )
         error = describe_failure(spec.agent, action, result)
         if attempt < MAX_ATTEMPTS:
@@ -80,7 +80,7 @@ async def fence(spec: pb.FencingSpec) -> str:
 
 def _format_action_duration(action: str, started_at: float) -> str:
     seconds = time.monotonic() - started_at
-    return msg("fence_agent.step_duration", "{action} {seconds:.1f} s", action=action, seconds=seconds)
+    return msg("fence_agent.step_duration", t"{action} {seconds:.1f} s")
 
 
 async def _verify_power_off(program: str, options: dict[str, str], timeout: float) -> None:
@@ -90,9 +90,7 @@ async def _verify_power_off(program: str, options: dict[str, str], timeout: floa
 
 
 def describe_power_still_on(program: str) -> str:
-    return msg(
-        "fence_agent.power_still_on", "{program}: the off action succeeded, but the power is still on", program=program
-    )
+    return msg("fence_agent.power_still_on", t"{program}: the off action succeeded, but the power is still on")
 
 
 def describe_failure(agent: str, action: str, result: AgentResult) -> str:

@@ -23,8 +23,7 @@ def switchover_hint(group: str) -> str:
     """Return the advice that ends the reason why a group cannot be drilled."""
     return msg(
         "resource.test_group_with_switchover",
-        "to test it for real, run 'hasys switchover {group}' during off-peak hours",
-        group=group,
+        t"to test it for real, run 'hasys switchover {group}' during off-peak hours",
     )
 
 

@@ -163,7 +163,7 @@ class NfsExporter(ShareExporter):
         if error := self._nfsd_not_running_error():
             return error
         exported = {line.split()[0] for line in (await self._run("exportfs", "-s")).splitlines() if line.strip()}
-        return "" if self._path in exported else msg("share.not_exported", "{path} is not exported", path=self._path)
+        return "" if self._path in exported else msg("share.not_exported", t"{self._path} is not exported")
 
     def _nfsd_not_running_error(self) -> str:
         try:

@@ -31,9 +31,7 @@ def retries(restart: objects_pb2.Restart) -> int:
 def no_interface_message(node: str) -> str:
     """Return the error message for a virtual IP that names no interface for ``node``."""
     return msg(
-        "virtual_ip.no_interface_for_node",
-        "no interface is configured for {node}; add {node} to spec.interface",
-        node=node,
+        "virtual_ip.no_interface_for_node", t"no interface is configured for {node}; add {node} to spec.interface"
     )
 
 

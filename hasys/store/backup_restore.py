@@ -132,9 +132,7 @@ def check_same_cluster(backup: Backup, config: NodeConfig) -> None:
         raise Refused(
             msg(
                 "backup_restore.other_cluster",
-                "the backup belongs to another cluster ({cluster}, {cluster_id})",
-                cluster=backup.header.cluster,
-                cluster_id=backup.header.cluster_id,
+                t"the backup belongs to another cluster ({backup.header.cluster}, {backup.header.cluster_id})",
             )
         )
 

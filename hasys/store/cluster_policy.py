@@ -156,9 +156,9 @@ def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Col
 def describe_awaited_nodes(record: PolicyRecord, pair: frozenset[str]) -> list[str]:
     """Return a text for each node that has not confirmed the present step."""
     return [
-        msg("policy_change.waiting_for_node_because", "waiting for {node} ({reason})", node=node, reason=reason)
+        msg("policy_change.waiting_for_node_because", t"waiting for {node} ({reason})")
         if (reason := record.obstacles.get(node))
-        else msg("policy_change.waiting_for_node", "waiting for hasys on {node}", node=node)
+        else msg("policy_change.waiting_for_node", t"waiting for hasys on {node}")
         for node in sorted(pair - record.confirmed if record.previous else ())
     ]
 

@@ -150,7 +150,7 @@ class Survivor:
             return before
         if before.stopped and not is_overridden:
             return before.revoke_previous_holder() if before.previous_node in self.absent else before
-        cause = msg("survivor.cause", "{node} was the only member available at that time", node=node)
+        cause = msg("survivor.cause", t"{node} was the only member available at that time")
         moved = before.move_to(node if held_epoch or is_standalone else "", cause, revoke=True)
         return replace(moved, epoch=max(moved.epoch, held_epoch) + EPOCH_JUMP)
 

@@ -128,20 +128,16 @@ class Transaction:
     def _check_expectations(self, mutation: store_pb2.Mutation, ref: Ref, old: pb.Object | None) -> None:
         """Raise :class:`CommandRefused` unless the mutation's ``expect_absent`` and ``expect_version`` hold."""
         if mutation.expect_absent and old is not None:
-            raise CommandRefused("Exists", msg("transaction.exists", "{ref}: already exists", ref=ref))
+            raise CommandRefused("Exists", msg("transaction.exists", t"{ref}: already exists"))
         if mutation.expect_version:
             if old is None:
                 raise CommandRefused(
-                    "Conflict", msg("transaction.deleted_concurrently", "{ref}: was deleted in the meantime", ref=ref)
+                    "Conflict", msg("transaction.deleted_concurrently", t"{ref}: was deleted in the meantime")
                 )
             if unwrap(old).metadata.resource_version != mutation.expect_version:
                 raise CommandRefused(
                     "Conflict",
-                    msg(
-                        "transaction.changed_concurrently",
-                        "{ref}: was modified in the meantime; read it again",
-                        ref=ref,
-                    ),
+                    msg("transaction.changed_concurrently", t"{ref}: was modified in the meantime; read it again"),
                 )
 
     # ------------------------------------------------------------ spec
@@ -155,8 +151,7 @@ class Transaction:
                 "Invalid",
                 msg(
                     "transaction.invalid_key",
-                    "{ref}: the name is missing, or the group is missing or not allowed for this kind",
-                    ref=ref,
+                    t"{ref}: the name is missing, or the group is missing or not allowed for this kind",
                 ),
             )
         if desired.ByteSize() > MAX_OBJECT_BYTES:
@@ -168,7 +163,7 @@ class Transaction:
             )
         if ref.kind == "Event":
             raise CommandRefused(
-                "Invalid", msg("transaction.event_put", "{ref}: events can only be recorded, not applied", ref=ref)
+                "Invalid", msg("transaction.event_put", t"{ref}: events can only be recorded, not applied")
             )
         if old is None:
             self._create_object(ref, desired, ordinal)
@@ -219,16 +214,12 @@ class Transaction:
         if current.metadata.HasField("deleting"):
             raise CommandRefused(
                 "Conflict",
-                msg(
-                    "transaction.being_deleted",
-                    "{ref}: is being deleted; wait until the deletion has finished",
-                    ref=ref,
-                ),
+                msg("transaction.being_deleted", t"{ref}: is being deleted; wait until the deletion has finished"),
             )
         if isinstance(current, pb.Event | pb.Operation) or isinstance(requested, pb.Event | pb.Operation):
             raise CommandRefused(
                 "Invalid",
-                msg("transaction.spec_immutable", "{ref}: the spec is immutable; create another object", ref=ref),
+                msg("transaction.spec_immutable", t"{ref}: the spec is immutable; create another object"),
             )
         spec_changed = current.spec != requested.spec
         labels_changed = not has_same_labels(current, requested)
@@ -243,13 +234,7 @@ class Transaction:
             )
             raise CommandRefused(
                 "Invalid",
-                msg(
-                    "transaction.field_immutable",
-                    "{ref}: {field} is immutable; delete {subject} and create another",
-                    ref=ref,
-                    field=field,
-                    subject=subject,
-                ),
+                msg("transaction.field_immutable", t"{ref}: {field} is immutable; delete {subject} and create another"),
             )
         new = copy_object(old)
         target = unwrap(new)
@@ -291,17 +276,12 @@ class Transaction:
         if group is None:
             raise CommandRefused(
                 "Invalid",
-                msg("transaction.group_missing", "{ref}: group {group!r} does not exist", ref=ref, group=ref.group),
+                msg("transaction.group_missing", t"{ref}: group {ref.group!r} does not exist"),
             )
         if group.metadata.HasField("deleting"):
             raise CommandRefused(
                 "Conflict",
-                msg(
-                    "transaction.group_being_deleted",
-                    "{ref}: group {group!r} is being deleted",
-                    ref=ref,
-                    group=ref.group,
-                ),
+                msg("transaction.group_being_deleted", t"{ref}: group {ref.group!r} is being deleted"),
             )
         for kind in KINDS.values():
             if (
@@ -353,11 +333,7 @@ class Transaction:
                     "Invalid",
                     msg(
                         "transaction.address_taken",
-                        "{ref}: address {address} is already used by {other} of group {group!r}",
-                        ref=ref,
-                        address=address,
-                        other=other,
-                        group=other.group,
+                        t"{ref}: address {address} is already used by {other} of group {other.group!r}",
                     ),
                 )
 
@@ -384,10 +360,7 @@ class Transaction:
                         "Invalid",
                         msg(
                             "transaction.unknown_dependency",
-                            "{name} of group {group!r} starts after {other!r}, which does not exist",
-                            name=name,
-                            group=group,
-                            other=other,
+                            t"{name} of group {group!r} starts after {other!r}, which does not exist",
                         ),
                     )
         if cycle := find_cycle(dependencies):
@@ -407,7 +380,7 @@ class Transaction:
         ref = self._ref_of(desired)
         old = self._get_staged_or_stored(ref)
         if old is None:
-            raise CommandRefused("NotFound", msg("transaction.not_found", "{ref}: does not exist", ref=ref))
+            raise CommandRefused("NotFound", msg("transaction.not_found", t"{ref}: does not exist"))
         self._check_expectations(mutation, ref, old)
         if desired.ByteSize() > MAX_OBJECT_BYTES:
             raise CommandRefused(
@@ -418,7 +391,7 @@ class Transaction:
             )
         current, requested = unwrap(old), unwrap(desired)
         if isinstance(current, pb.Event) or isinstance(requested, pb.Event):
-            raise CommandRefused("Invalid", msg("transaction.event_immutable", "{ref}: events are immutable", ref=ref))
+            raise CommandRefused("Invalid", msg("transaction.event_immutable", t"{ref}: events are immutable"))
         self._validate_status_change(ref, old, desired)
         new = copy_object(old)
         target = unwrap(new)
@@ -473,9 +446,7 @@ class Transaction:
                     "Invalid",
                     msg(
                         "transaction.epoch_reused",
-                        "{ref}: an assignment to another node requires an epoch above {epoch}",
-                        ref=ref,
-                        epoch=before.epoch,
+                        t"{ref}: an assignment to another node requires an epoch above {before.epoch}",
                     ),
                 )
         elif ref.kind == "Cluster" and desired.cluster.status.heir:
@@ -485,12 +456,7 @@ class Transaction:
             if ended and old.operation.status != desired.operation.status:
                 raise CommandRefused(
                     "Conflict",
-                    msg(
-                        "transaction.operation_finished",
-                        "{ref}: has already finished: {state}",
-                        ref=ref,
-                        state=old.operation.status.state,
-                    ),
+                    msg("transaction.operation_finished", t"{ref}: has already finished: {old.operation.status.state}"),
                 )
 
     def _require_all_groups_unassigned(self) -> None:
@@ -527,7 +493,7 @@ class Transaction:
         ref = Ref.of_key(mutation.delete)
         old = self._get_staged_or_stored(ref)
         if old is None:
-            raise CommandRefused("NotFound", msg("transaction.not_found", "{ref}: does not exist", ref=ref))
+            raise CommandRefused("NotFound", msg("transaction.not_found", t"{ref}: does not exist"))
         self._check_expectations(mutation, ref, old)
         if ref.kind == "Group":
             self._delete_group(ref, old, purge=mutation.purge)

@@ -201,10 +201,8 @@ def wrong_clock_message(certificate: Path) -> str:
     )
     return msg(
         "certificate_file.clock_behind",
-        "the system clock reads {now} UTC, before this machine's certificate becomes valid ({not_before}); "
-        "set the clock, or, if it is correct, 'hasys init' ran with a wrong clock",
-        now=now,
-        not_before=not_before,
+        t"the system clock reads {now} UTC, before this machine's certificate becomes valid ({not_before}); "
+        t"set the clock, or, if it is correct, 'hasys init' ran with a wrong clock",
     )
 
 

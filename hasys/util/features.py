@@ -54,4 +54,4 @@ def find_all[Target](hooks: Iterable[Hook[Target]]) -> Iterator[Target]:
 
 
 def missing_feature(name: str) -> Refused:
-    return Refused(msg("features.missing", "this installation of hasys lacks the feature '{name}'", name=name))
+    return Refused(msg("features.missing", t"this installation of hasys lacks the feature '{name}'"))

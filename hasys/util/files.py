@@ -381,8 +381,7 @@ def ensure_private_directory(path: Path) -> None:
         raise ConfigRefused(
             msg(
                 "private_file.directory_is_link",
-                "{path} is a symbolic link; remove it, or specify the directory itself",
-                path=path,
+                t"{path} is a symbolic link; remove it, or specify the directory itself",
             )
         )
     if status.st_uid not in (0, os.geteuid()):

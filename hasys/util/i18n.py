@@ -73,7 +73,7 @@ class Catalog:
         if not user:
             return actor
         manager, comma, approval = rest.partition(",")
-        joined = self.translate(msg("actor.via_manager", "{user} via {manager}", user=user, manager=manager))
+        joined = self.translate(msg("actor.via_manager", t"{user} via {manager}"))
         return f"{joined}{comma}{approval}"
 
     def translate_label(self, text: str) -> str:

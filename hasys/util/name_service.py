@@ -52,8 +52,7 @@ class NoAnswer(Refused, OSError):
         super().__init__(
             message := msg(
                 "name_service.no_answer",
-                "the user database did not answer a query for {name}; check the services in /etc/nsswitch.conf",
-                name=name,
+                t"the user database did not answer a query for {name}; check the services in /etc/nsswitch.conf",
             )
         )
         self.errno, self.strerror = errno.ETIMEDOUT, message

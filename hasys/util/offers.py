@@ -110,6 +110,4 @@ def _read_range(path: str, uid: int | None, offset: int, length: int) -> bytes |
 
 
 def _not_offered(path: str) -> Refused:
-    return Refused(
-        msg("preparation.not_offered", "{path!r} is not the file that was offered; run the command again", path=path)
-    )
+    return Refused(msg("preparation.not_offered", t"{path!r} is not the file that was offered; run the command again"))

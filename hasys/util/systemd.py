@@ -217,9 +217,7 @@ def _control_with_advice(*args: str, timeout: float = TIMEOUT_SECONDS) -> None:
             )
         ) from None
     if result.status:
-        message = " ".join(result.stderr.split()) or msg(
-            "install.systemctl_exit", "exit status {status}", status=result.status
-        )
+        message = " ".join(result.stderr.split()) or msg("install.systemctl_exit", t"exit status {result.status}")
         raise Refused(
             msg(
                 "install.systemctl_failed",

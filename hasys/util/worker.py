@@ -185,19 +185,12 @@ class _Child:
                     limit=MAX_MEMORY_BYTES >> 20,
                 )
             )
-        return WorkerFailed(
-            msg(
-                "worker.ended",
-                "reading {subject} ended with the status {status}",
-                subject=subject,
-                status=status,
-            )
-        )
+        return WorkerFailed(msg("worker.ended", t"reading {subject} ended with the status {status}"))
 
     def _subject(self) -> str:
         kind, name = worker_child.read_note(self._note[:])
         if kind == worker_child.ACCOUNT:
-            return msg("worker.user_database", "{name} from the user database (see /etc/nsswitch.conf)", name=name)
+            return msg("worker.user_database", t"{name} from the user database (see /etc/nsswitch.conf)")
         if kind == worker_child.HOST:
-            return msg("worker.host", "the address of {name} (see /etc/resolv.conf)", name=name)
+            return msg("worker.host", t"the address of {name} (see /etc/resolv.conf)")
         return name or sys.executable

@@ -140,7 +140,7 @@ async def run_operation(
         reason = get_prose(latest.status, "message") or await _describe_blocker(cluster, spec.group)
         state = latest.status.state or "Pending"
         if reason:
-            state = msg("operation_wait.state_with_reason", "{state} ({reason})", state=state, reason=reason)
+            state = msg("operation_wait.state_with_reason", t"{state} ({reason})")
         pending = msg(
             "operation_wait.still_pending",
             "{description} is still {state}; operation {name}",
@@ -163,10 +163,7 @@ async def run_operation(
         raise TimedOut(
             msg(
                 "operation_wait.result_unknown",
-                "{stored}, but its result is unknown: {error}; run 'hasys config get operation {name}' to check",
-                stored=stored,
-                error=error,
-                name=name,
+                t"{stored}, but its result is unknown: {error}; run 'hasys config get operation {name}' to check",
             )
         ) from None
 
@@ -229,14 +226,7 @@ async def _describe_blocker(cluster: Client, group: str) -> str:
             status = await cluster.status(group)
         in_transition = (r for g in status.groups for r in g.resources if r.state not in ("Running", "Stopped"))
         parts = [
-            msg(
-                "operation_wait.resource_state",
-                "{kind}/{name} is {state} on {node}",
-                kind=r.kind,
-                name=r.name,
-                state=r.state,
-                node=r.node,
-            )
+            msg("operation_wait.resource_state", t"{r.kind}/{r.name} is {r.state} on {r.node}")
             + (r.message and concat(": ", get_prose(r, "message")))
             for r in in_transition
         ]

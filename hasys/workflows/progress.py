@@ -18,7 +18,7 @@ def ignore_progress(line: str) -> None:
 
 
 def _describe_wait(seconds: float) -> str:
-    return msg("workflow.still_working", "still working after {seconds:.0f} s", seconds=seconds)
+    return msg("workflow.still_working", t"still working after {seconds:.0f} s")
 
 
 class Heartbeat:

@@ -46,7 +46,7 @@ async def wait_for_agent(cluster: Client, group: str, node: str, timeout: float,
         if not any(view.name == node and view.agent_down for view in status.nodes):
             return
         if not elapsed:
-            on_progress(msg("replica_rebuild.waiting_for_agent", "waiting for the agent of {node} to start", node=node))
+            on_progress(msg("replica_rebuild.waiting_for_agent", t"waiting for the agent of {node} to start"))
 
 
 def plan_rebuild(objects: Sequence[pb.Object], group_name: str, node: str, names: Sequence[str]) -> RebuildPlan:
@@ -84,7 +84,7 @@ def plan_rebuild(objects: Sequence[pb.Object], group_name: str, node: str, names
     if states.get(source, "Lost") == "Lost" or any(_state_of(r, source) not in ("Primary", "Writing") for r in chosen):
         raise Refused(no_other_primary_message(group_name, node))
     if states.get(node) == "Lost":
-        raise Refused(msg("replica_rebuild.node_lost", "{node} is Lost; start it first", node=node))
+        raise Refused(msg("replica_rebuild.node_lost", t"{node} is Lost; start it first"))
     databases = tuple(resource.metadata.name for resource in chosen if isinstance(resource, pb.PostgreSQL))
     request = RebuildRequest(group_name, databases, directories=len(databases) < len(chosen))
     return RebuildPlan(request, node, source, tuple(resource.metadata.name for resource in chosen))
@@ -105,9 +105,7 @@ def _choose_resources(objects: Sequence[pb.Object], group: str, node: str, names
             )
         )
     if not resources:
-        raise Refused(
-            msg("replica_rebuild.nothing_replicated", "{group} has no replicated database or directory", group=group)
-        )
+        raise Refused(msg("replica_rebuild.nothing_replicated", t"{group} has no replicated database or directory"))
     if unknown:
         raise NotFound(
             msg(
@@ -138,9 +136,6 @@ async def run_rebuild(cluster: Client, plan: RebuildPlan, timeout: float) -> Non
         raise Refused(
             msg(
                 "replica_rebuild.failed",
-                "cannot rebuild the replica of {group} on {node}: {reason}",
-                group=plan.request.group,
-                node=plan.node,
-                reason=error.reason,
+                t"cannot rebuild the replica of {plan.request.group} on {plan.node}: {error.reason}",
             )
         ) from None

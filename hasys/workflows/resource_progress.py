@@ -121,7 +121,7 @@ async def watching_progress(
                 extend()
                 if clock() >= report_at:
                     report_at = clock() + REPORT_SECONDS
-                    state = msg("object_wait.state", "{ref} is {state}", ref=ref, state=status.state)
+                    state = msg("object_wait.state", t"{ref} is {status.state}")
                     on_progress(concat(state, ": ", get_prose(status, "message")) if status.message else state)
 
     async def keep_following() -> None:

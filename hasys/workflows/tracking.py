@@ -131,8 +131,7 @@ def check_no_group_change(record: pb.UnfinishedCommand | None) -> None:
         raise Refused(
             msg(
                 "group_change.unfinished",
-                "a change of {group} was interrupted; first run 'hasys protect --group {group}'",
-                group=record.group,
+                t"a change of {record.group} was interrupted; first run 'hasys protect --group {record.group}'",
             )
         )
 

@@ -110,7 +110,7 @@ def _describe_pending_deletion(ref: Ref, objects: ObjectCache) -> str:
                 node=previous_node,
             ),
         )
-    return msg("object_wait.being_deleted", "{ref} is being deleted{detail}", ref=ref, detail=detail)
+    return msg("object_wait.being_deleted", t"{ref} is being deleted{detail}")
 
 
 _STALLED_PHASES = ("Failed", "Blocked", "Degraded")
@@ -124,7 +124,7 @@ def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[UnmetCondition]:
     """
     obj = objects.get(ref)
     if obj is None:
-        return [UnmetCondition(msg("object_wait.missing", "{ref} does not exist", ref=ref))]
+        return [UnmetCondition(msg("object_wait.missing", t"{ref} does not exist"))]
     if obj.HasField("group"):
         group_status = obj.group.status
         if group_status.assignment.stopped:
@@ -209,13 +209,11 @@ def _unmet_farm_conditions(ref: Ref, obj: pb.Object, farm: pb.Group, objects: Ob
 
 
 def _format_state_on_node(state: str, node: str) -> str:
-    return msg("object_wait.state_on_node", "{state} on {node}", state=state, node=node)
+    return msg("object_wait.state_on_node", t"{state} on {node}")
 
 
 def _waiting_for_node(ref: Ref) -> UnmetCondition:
-    return UnmetCondition(
-        msg("object_wait.waiting_for_node", "{ref} is waiting for its node", ref=ref), is_informative=False
-    )
+    return UnmetCondition(msg("object_wait.waiting_for_node", t"{ref} is waiting for its node"), is_informative=False)
 
 
 def _describe_state(ref: Ref, state: str, reason: str) -> UnmetCondition:

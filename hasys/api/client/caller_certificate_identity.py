@@ -114,10 +114,7 @@ class Caller:
         if not self.is_unrestricted:
             raise Denied(
                 msg(
-                    "authorization.admin_required",
-                    "{actor} is not allowed to {action}: use an admin certificate",
-                    actor=self.actor,
-                    action=action,
+                    "authorization.admin_required", t"{self.actor} is not allowed to {action}: use an admin certificate"
                 )
             )
 
@@ -127,10 +124,7 @@ class Caller:
             raise Denied(
                 msg(
                     "authorization.other_node",
-                    "{actor} is not allowed to {action} for node {node!r}: use that node's certificate",
-                    actor=self.actor,
-                    action=action,
-                    node=node,
+                    t"{self.actor} is not allowed to {action} for node {node!r}: use that node's certificate",
                 )
             )
 
@@ -193,8 +187,7 @@ class Authenticator:
             raise Denied(
                 msg(
                     "authentication.impersonation_denied",
-                    "{actor} is not allowed to act on behalf of other users: a manager certificate is required",
-                    actor=caller.actor,
+                    t"{caller.actor} is not allowed to act on behalf of other users: a manager certificate is required",
                 )
             )
         return replace(caller, user=decode_user(on_behalf))
@@ -211,9 +204,7 @@ class Authenticator:
         if role not in (ADMIN, NODE, USER, MANAGER) or not name:
             raise Denied(msg("authentication.no_role", "the client certificate names no role of hasys"))
         if role == NODE and name not in self._members:
-            raise NotAMember(
-                msg("authentication.not_a_member", "node {name!r} is not a member of this cluster", name=name)
-            )
+            raise NotAMember(msg("authentication.not_a_member", t"node {name!r} is not a member of this cluster"))
         for server in self._get_removed_servers() if role == ADMIN else ():
             if name == server_admin_name(server) and server not in self._members:
                 raise NotAMember(
@@ -243,9 +234,7 @@ class Authenticator:
     def _caller_from_forwarded_request(self, store: Caller, forwarded: str, certificate: str) -> Caller:
         """Return the original caller of a request that ``store`` forwarded."""
         if store.role != NODE or not self._members[store.name]:
-            raise Denied(
-                msg("authentication.forwarding_denied", "{name!r} is not allowed to forward requests", name=store.name)
-            )
+            raise Denied(msg("authentication.forwarding_denied", t"{store.name!r} is not allowed to forward requests"))
         role, _, name = forwarded.partition("/")
         if role not in (ADMIN, NODE, USER, MANAGER) or not name:
             raise Denied(

@@ -62,29 +62,23 @@ def load_context(path: Path | str) -> Context:
     except yaml.YAMLError:
         raise ConfigRefused(
             msg(
-                "client_config.invalid_yaml",
-                "{path}: invalid YAML: specify the client.yaml that 'hasys init' created",
-                path=path,
+                "client_config.invalid_yaml", t"{path}: invalid YAML: specify the client.yaml that 'hasys init' created"
             )
         ) from None
     servers = raw.get("servers") if isinstance(raw, dict) else None
     tls = raw.get("tls", {}) if isinstance(raw, dict) else None
     if not isinstance(servers, list) or not servers or not all(isinstance(server, str) for server in servers):
-        raise ConfigRefused(
-            msg("client_config.invalid_servers", "{path}: servers: expected a list of IP:PORT", path=path)
-        )
+        raise ConfigRefused(msg("client_config.invalid_servers", t"{path}: servers: expected a list of IP:PORT"))
     if not isinstance(tls, dict):
         raise ConfigRefused(
-            msg("client_config.invalid_tls", "{path}: tls: expected a mapping with ca, certificate, key", path=path)
+            msg("client_config.invalid_tls", t"{path}: tls: expected a mapping with ca, certificate, key")
         )
     base = path.resolve().parent
     files = {}
     for name, default in (("ca", "ca.crt"), ("certificate", "client.crt"), ("key", "client.key")):
         value = tls.get(name, default)
         if not isinstance(value, str) or not value:
-            raise ConfigRefused(
-                msg("client_config.invalid_file_name", "{path}: tls.{name}: expected a file name", path=path, name=name)
-            )
+            raise ConfigRefused(msg("client_config.invalid_file_name", t"{path}: tls.{name}: expected a file name"))
         files[name] = base / value
     with contextlib.suppress(OSError):  # a missing key is reported when it is read
         check_private(files["key"])

@@ -88,8 +88,7 @@ class _Enrollment:
             raise Refused(
                 msg(
                     "enrollment.member_token",
-                    "this token is for member {member}: run 'hasys join TOKEN' on that machine",
-                    member=offer.member,
+                    t"this token is for member {offer.member}: run 'hasys join TOKEN' on that machine",
                 )
             )
 
@@ -110,8 +109,7 @@ class _Enrollment:
             raise Refused(
                 msg(
                     "enrollment.directory_exists",
-                    "{directory} already exists and will not be overwritten: choose another directory",
-                    directory=directory,
+                    t"{directory} already exists and will not be overwritten: choose another directory",
                 )
             )
         try:

@@ -177,9 +177,8 @@ class ServerPool:
                     if maybe_applied and changes and isinstance(error, Refused):
                         detail = msg(
                             "api_client.retry_refused",
-                            "an earlier attempt may have been applied, but its response was lost; the "
-                            "retry failed: {error}",
-                            error=error,
+                            t"an earlier attempt may have been applied, but its response was lost; the "
+                            t"retry failed: {error}",
                         )
                         raise TimedOut(detail) from None
                     raise error from None

@@ -119,7 +119,7 @@ def read_pem(field: str, path: Path) -> bytes:
     except OSError as e:
         raise ConfigRefused(concat(field, ": ", path, ": ", e.strerror)) from None
     if b"-----BEGIN " not in data:
-        raise ConfigRefused(msg("api_tls.not_pem", "{field}: {path} is not a PEM file", field=field, path=path))
+        raise ConfigRefused(msg("api_tls.not_pem", t"{field}: {path} is not a PEM file"))
     return data
 
 

@@ -77,15 +77,11 @@ async def fetch_files(token: JoinToken, handler: JoinHandler) -> None:
             await _run_join_protocol(token, reader, writer, handler)
     except TimeoutError:
         raise TimedOut(
-            msg("join_client.timed_out", "{server} stopped responding: run the same command again", server=server)
+            msg("join_client.timed_out", t"{server} stopped responding: run the same command again")
         ) from None
     except ConnectionError:
         raise Unreached(
-            msg(
-                "join_client.connection_lost",
-                "the connection to {server} was lost: run the same command again",
-                server=server,
-            )
+            msg("join_client.connection_lost", t"the connection to {server} was lost: run the same command again")
         ) from None
     except JoinProtocolError as e:
         raise Refused(
@@ -114,10 +110,8 @@ async def _connect(token: JoinToken, server: str) -> tuple[asyncio.StreamReader,
         raise Unreached(
             msg(
                 "join_client.no_response",
-                "{server} does not respond: check that the machine is running, that this machine is on its "
-                "network, and that its firewall allows TCP port {port}",
-                server=server,
-                port=token.port,
+                t"{server} does not respond: check that the machine is running, that this machine is on its "
+                t"network, and that its firewall allows TCP port {token.port}",
             )
         ) from None
     except ConnectionRefusedError:
@@ -130,9 +124,7 @@ async def _connect(token: JoinToken, server: str) -> tuple[asyncio.StreamReader,
             )
         ) from None
     except ssl.SSLError:
-        raise Refused(
-            msg("join_client.not_hasys", "the server at {server} is not hasys: check the address", server=server)
-        ) from None
+        raise Refused(msg("join_client.not_hasys", t"the server at {server} is not hasys: check the address")) from None
     except ConnectionError:
         raise Unreached(
             msg(

@@ -36,7 +36,7 @@ def describe_data_times(status: api.StatusResponse) -> list[str]:
 def describe_data_time(node: str, unix_time: int) -> str:
     """Describe the last time at which the data on a node was known to be current. 0 means that there is no record."""
     if not unix_time:
-        return msg("survivor.no_data_time", "The age of the data on {node} is unknown.", node=node)
+        return msg("survivor.no_data_time", t"The age of the data on {node} is unknown.")
     age = max(0, now().seconds - unix_time)
     days = age // _SECONDS_PER_DAY
     return msg(

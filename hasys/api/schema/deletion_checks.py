@@ -30,7 +30,7 @@ def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
             Fault(
                 ref,
                 "",
-                msg("validation.generated_by_farm", "is generated from farm {farm}: edit the farm instead", farm=farm),
+                msg("validation.generated_by_farm", t"is generated from farm {farm}: edit the farm instead"),
             )
         ]
     if faults := check_no_restore(ref, view):

@@ -42,14 +42,12 @@ def describe_writes(diverged: Iterable[pb.DivergedWrites], format_time: Callable
                     names=names,
                 )
             else:
-                what = msg("divergence.writes", "the writes to {names}", names=names)
+                what = msg("divergence.writes", t"the writes to {names}")
             if all(part.HasField("since") for part in parts):
                 time = format_time(Timestamp(seconds=min(part.since.seconds for part in parts)))
-                yield msg("divergence.since", "{what} on {node} from {time} on", what=what, node=node, time=time)
+                yield msg("divergence.since", t"{what} on {node} from {time} on")
             else:
                 time = format_time(Timestamp(seconds=max(part.found.seconds for part in parts)))
-                yield msg(
-                    "divergence.before", "{what} that {node} made alone before {time}", what=what, node=node, time=time
-                )
+                yield msg("divergence.before", t"{what} that {node} made alone before {time}")
 
     return join_texts("; ", describe())

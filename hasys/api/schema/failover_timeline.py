@@ -36,21 +36,17 @@ _TRANSITION_LABELS = {
     "adoption": msg("failover_timeline.adoption", "adoption"),
 }
 _LABELS: dict[str, Callable[[str], str]] = {
-    "ResourceFailed": (lambda name: msg("failover_timeline.resource_failed", "{name} failed", name=name)),
-    "MonitorFailed": (lambda name: msg("failover_timeline.monitor_failed", "monitor {name} failed", name=name)),
-    "ResourceStopped": (lambda name: msg("failover_timeline.resource_stopped", "{name} stopped", name=name)),
-    "StopFailed": (lambda name: msg("failover_timeline.stop_failed", "{name} failed to stop", name=name)),
+    "ResourceFailed": (lambda name: msg("failover_timeline.resource_failed", t"{name} failed")),
+    "MonitorFailed": (lambda name: msg("failover_timeline.monitor_failed", t"monitor {name} failed")),
+    "ResourceStopped": (lambda name: msg("failover_timeline.resource_stopped", t"{name} stopped")),
+    "StopFailed": (lambda name: msg("failover_timeline.stop_failed", t"{name} failed to stop")),
     "StopOverdue": (lambda _: msg("failover_timeline.stop_timed_out", "stop timed out")),
     "Fenced": lambda _: msg("failover_timeline.fenced", "fenced"),
     "GroupGranted": lambda _: msg("failover_timeline.granted", "granted"),
     "GroupPermitted": lambda _: msg("failover_timeline.permitted", "permitted"),
-    "ResourceStarted": (lambda name: msg("failover_timeline.resource_started", "{name} started", name=name)),
-    "ResourceAdopted": (
-        lambda name: msg("failover_timeline.resource_adopted", "{name} was already running", name=name)
-    ),
-    "FirstAnswer": (
-        lambda name: msg("failover_timeline.first_response", "first response, seen by monitor {name}", name=name)
-    ),
+    "ResourceStarted": (lambda name: msg("failover_timeline.resource_started", t"{name} started")),
+    "ResourceAdopted": (lambda name: msg("failover_timeline.resource_adopted", t"{name} was already running")),
+    "FirstAnswer": (lambda name: msg("failover_timeline.first_response", t"first response, seen by monitor {name}")),
     "GroupRunning": lambda _: msg("failover_timeline.running", "running"),
     "GroupDegraded": lambda _: msg("failover_timeline.degraded", "degraded"),
     "GroupFailed": lambda _: msg("failover_timeline.failed", "failed"),
@@ -191,14 +187,14 @@ def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
                 (detected - start_ns) / 1e9,
                 offset,
                 leader,
-                msg("failover_timeline.detected", "detected: {cause}", cause=cause),
+                msg("failover_timeline.detected", t"detected: {cause}"),
                 "Detected",
             ),
         )
     route = (
         msg("failover_timeline.between_nodes", "from {source} to {target}", source=old_node, target=begin.node)
         if old_node and old_node != begin.node
-        else msg("failover_timeline.on_node", "on {node}", node=begin.node)
+        else msg("failover_timeline.on_node", t"on {begin.node}")
     )
     decision = msg(
         "failover_timeline.decided",

@@ -122,9 +122,8 @@ def check_resource_fits_mode(member: Resource, group: pb.Group) -> Iterator[Prob
                 "spec.address",
                 msg(
                     "validation.farm_address_needs_network",
-                    "the nodes of a farm share the address within its network: specify the network's prefix "
-                    "length, as in {example}",
-                    example=example,
+                    t"the nodes of a farm share the address within its network: specify the network's prefix "
+                    t"length, as in {example}",
                 ),
             )
 

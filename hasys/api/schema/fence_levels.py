@@ -40,14 +40,12 @@ def _with_timeout(device: pb.FencingDevice, default: float) -> pb.FencingDevice:
 def describe_agents(spec: pb.FencingSpec) -> str:
     """Return the agents in the order in which they are tried, such as "fence_ipmilan, then fence_apc + fence_apc"."""
     first, *others = (" + ".join(device.agent for device in level) for level in levels_of(spec))
-    return join_texts(", ", [first, *(msg("fence_levels.then", "then {agents}", agents=agents) for agents in others)])
+    return join_texts(", ", [first, *(msg("fence_levels.then", t"then {agents}") for agents in others)])
 
 
 def describe_device(level: int, number: int, agent: str) -> str:
     """Return the name of a device for messages. Levels and devices count from 1."""
-    return msg(
-        "fence_levels.device", "level {level}, device {number} ({agent})", level=level, number=number, agent=agent
-    )
+    return msg("fence_levels.device", t"level {level}, device {number} ({agent})")
 
 
 def explain_shared_levels(target: str, spec: pb.FencingSpec, fencings: Iterable[pb.Fencing]) -> str:

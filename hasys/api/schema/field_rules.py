@@ -270,11 +270,7 @@ def _as_problems(error: str) -> list[Problem]:
 def _check_item_count(count: int, field: FieldInfo) -> list[Problem]:
     maximum, minimum = field.max_length or DEFAULT_MAX_ITEMS, max(field.rule.min_items, field.required)
     if count > maximum:
-        return _as_problems(
-            msg(
-                "field.too_many_items", "has {count} items: at most {maximum} are allowed", count=count, maximum=maximum
-            )
-        )
+        return _as_problems(msg("field.too_many_items", t"has {count} items: at most {maximum} are allowed"))
     return (
         _as_problems(
             msg(
@@ -342,23 +338,9 @@ def _check_scalar(value: Any, field: FieldInfo) -> list[Problem]:
             )
     elif isinstance(value, int):
         if rule.has_minimum and value < rule.minimum:
-            return _as_problems(
-                msg(
-                    "field.too_small",
-                    "{value} is too small: the minimum is {minimum}",
-                    value=value,
-                    minimum=rule.minimum,
-                )
-            )
+            return _as_problems(msg("field.too_small", t"{value} is too small: the minimum is {rule.minimum}"))
         if rule.has_maximum and value > rule.maximum:
-            return _as_problems(
-                msg(
-                    "field.too_large",
-                    "{value} is too large: the maximum is {maximum}",
-                    value=value,
-                    maximum=rule.maximum,
-                )
-            )
+            return _as_problems(msg("field.too_large", t"{value} is too large: the maximum is {rule.maximum}"))
     return []
 
 

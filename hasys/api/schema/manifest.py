@@ -126,10 +126,7 @@ def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Man
             if earlier is not None and ref.name:
                 message = msg(
                     "manifest.duplicate_object",
-                    "{ref} is already defined at {file}:{line}: remove one definition",
-                    ref=ref,
-                    file=earlier.file,
-                    line=earlier.line,
+                    t"{ref} is already defined at {earlier.file}:{earlier.line}: remove one definition",
                 )
                 reader.add_fault(origin.line_of("metadata.name"), "metadata.name", message)
                 continue
@@ -511,14 +508,14 @@ def _describe_value(value: YamlValue) -> str:
         return msg("manifest.list", "a list")
     text = value.text if len(value.text) <= 40 else value.text[:37] + "..."
     if not value.plain:
-        return msg("manifest.text_value", "the text {text!r}", text=text)
+        return msg("manifest.text_value", t"the text {text!r}")
     match scalar_type(value.text):
         case "nothing":
             return msg("manifest.nothing", "nothing")
         case "truth":
             return text
         case "number":
-            return msg("manifest.number_value", "the number {text}", text=text)
+            return msg("manifest.number_value", t"the number {text}")
     return repr(text)
 
 

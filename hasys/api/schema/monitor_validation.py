@@ -85,9 +85,7 @@ def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
                     f"{path}.minimum",
                     msg(
                         "validation.minimum_above_maximum",
-                        "{minimum} is greater than the maximum, {maximum}",
-                        minimum=script.minimum,
-                        maximum=script.maximum,
+                        t"{script.minimum} is greater than the maximum, {script.maximum}",
                     ),
                 )
         case "mount":
@@ -160,18 +158,13 @@ def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
             "spec.on",
             msg(
                 "validation.restart_not_on_active",
-                "a restart is possible only on the Active: remove on: {where}, or choose another action",
-                where=where,
+                t"a restart is possible only on the Active: remove on: {where}, or choose another action",
             ),
         )
     if where != "Active" and (spec.HasField("virtual_ip") or spec.at_virtual_ip):
         yield (
             "spec.on",
-            msg(
-                "validation.virtual_ip_not_on_active",
-                "a virtual IP exists only on the Active: remove on: {where}",
-                where=where,
-            ),
+            msg("validation.virtual_ip_not_on_active", t"a virtual IP exists only on the Active: remove on: {where}"),
         )
     if spec.tracking and where != "All":
         yield "spec.on", msg("validation.tracking_needs_all", "must be All, because tracking checks every node")
@@ -217,7 +210,7 @@ def _check_at_virtual_ip(spec: mpb.MonitorSpec, kind: str) -> Iterator[Problem]:
 
 def _check_has_target(path: str, names: str, *lists: Sequence[str]) -> Iterator[Problem]:
     if not any(lists):
-        yield path, msg("validation.monitor_without_target", "has nothing to check: set {names}", names=names)
+        yield path, msg("validation.monitor_without_target", t"has nothing to check: set {names}")
 
 
 def _check_pattern_lengths(path: str, texts: Sequence[str]) -> Iterator[Problem]:
@@ -236,10 +229,7 @@ def _check_bounds(path: str, monitor: mpb.ProcessCountMonitor | mpb.TrafficMonit
         yield (
             f"{path}.minimum",
             msg(
-                "validation.minimum_above_maximum",
-                "{minimum} is greater than the maximum, {maximum}",
-                minimum=monitor.minimum,
-                maximum=monitor.maximum,
+                "validation.minimum_above_maximum", t"{monitor.minimum} is greater than the maximum, {monitor.maximum}"
             ),
         )
 
@@ -265,9 +255,5 @@ def _check_http(monitor: mpb.HttpMonitor) -> Iterator[Problem]:
         if not 100 <= status <= 599:
             yield (
                 f"spec.http.statuses[{index}]",
-                msg(
-                    "validation.invalid_http_status",
-                    "{status} is not an HTTP status code: use 100 to 599",
-                    status=status,
-                ),
+                msg("validation.invalid_http_status", t"{status} is not an HTTP status code: use 100 to 599"),
             )

@@ -134,14 +134,12 @@ def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list
             Fault(
                 ref,
                 "spec.group",
-                msg("api.group_not_found", "group {group!r} does not exist", group=spec.group),
+                msg("api.group_not_found", t"group {spec.group!r} does not exist"),
                 missing_group=spec.group,
             )
         )
     if spec.node and view.node(spec.node) is None:
-        faults.append(
-            Fault(ref, "spec.node", msg("api.node_not_found", "node {node!r} does not exist", node=spec.node))
-        )
+        faults.append(Fault(ref, "spec.node", msg("api.node_not_found", t"node {spec.node!r} does not exist")))
     elif spec.node and group is not None and spec.node not in [candidate.name for candidate in group.spec.nodes]:
         candidates = ", ".join(candidate.name for candidate in group.spec.nodes)
         faults.append(

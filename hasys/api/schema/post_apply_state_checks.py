@@ -105,11 +105,7 @@ class PendingState:
     def prune_hint(self, other: Ref, successor: Ref) -> str:
         """Return a hint to use ``--prune`` if ``other`` may be the same object under its old name."""
         renamed = other not in self._applied and other.group == successor.group
-        return (
-            msg("validation.prune_hint", "; if this replaces {name}, apply with --prune", name=other.name)
-            if renamed
-            else ""
-        )
+        return msg("validation.prune_hint", t"; if this replaces {other.name}, apply with --prune") if renamed else ""
 
     def check_node_in_group(self, ref: Ref, node: str, field: str) -> Iterator[Problem]:
         """Check that ``node``, the value of ``field``, is empty or one of the nodes of the resource's group."""
@@ -136,11 +132,7 @@ class PendingState:
             for field, value in exclusive_claims_of(member).items():
                 if exclusive_claims_of(theirs).get(field) == value:
                     message = msg(
-                        "validation.already_claimed",
-                        "{value} is already used by {other} of group {group!r}",
-                        value=value,
-                        other=other,
-                        group=other.group,
+                        "validation.already_claimed", t"{value} is already used by {other} of group {other.group!r}"
                     )
                     yield f"spec.{field}", message + self.prune_hint(other, ref)
 
@@ -150,11 +142,7 @@ class PendingState:
             for claim, value in exclusive_claims_of(member).items():
                 if exclusive_claims_of(theirs).get(claim) == value:
                     message = msg(
-                        "validation.already_claimed",
-                        "{value} is already used by {other} of group {group!r}",
-                        value=value,
-                        other=other,
-                        group=other.group,
+                        "validation.already_claimed", t"{value} is already used by {other} of group {other.group!r}"
                     )
                     yield (
                         f"spec.{claim}",

@@ -42,8 +42,7 @@ def is_proven(result: mpb.Proof) -> bool:
 def advise_request(group: str) -> str:
     return msg(
         "proof.advise_request",
-        "to add one, run 'hasys protect --group {group} --client COMMAND' on the Active, or use --url for a web page",
-        group=group,
+        t"to add one, run 'hasys protect --group {group} --client COMMAND' on the Active, or use --url for a web page",
     )
 
 

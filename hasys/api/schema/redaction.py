@@ -68,12 +68,11 @@ def hide_command(event: pb.Event) -> None:
     if event.reason not in OPERATION_REASONS or not event.message.startswith(_RUN_PREFIX):
         return
     if event.reason == "OperationSucceeded":
-        cause = msg("visibility.command_succeeded", "a command succeeded on {node}", node=event.node)
+        cause = msg("visibility.command_succeeded", t"a command succeeded on {event.node}")
     else:
         cause = msg(
             "visibility.command_failed",
-            "a command failed on {node}; an administrator can see it with 'hasys events --all'",
-            node=event.node,
+            t"a command failed on {event.node}; an administrator can see it with 'hasys events --all'",
         )
     operation = event.message.partition(":")[0]
     set_prose(event, message=event_catalog.format_message(event.reason, operation=operation, cause=cause), cause=cause)

@@ -20,20 +20,13 @@ def describe_verification(replica: api.CopyView) -> str:
     status = replica.verification
     progress = describe_progress(status.bytes_done, status.bytes_total, status.rate, status.seconds_left)
     if status.paused:
-        return msg(
-            "replica_status.verification_paused",
-            "the comparison with {node} is paused at {progress}",
-            node=replica.node,
-            progress=progress,
-        )
-    return msg("replica_status.verifying", "comparing with {node}: {progress}", node=replica.node, progress=progress)
+        return msg("replica_status.verification_paused", t"the comparison with {replica.node} is paused at {progress}")
+    return msg("replica_status.verifying", t"comparing with {replica.node}: {progress}")
 
 
 def _describe_resync(replica: api.CopyView) -> str:
     size, seconds = format_bytes(replica.bytes_left), replica.time_left.seconds
-    parts: list[str] = [
-        msg("replica_status.resyncing", "{node} is resyncing: {size} left", node=replica.node, size=size)
-    ]
+    parts: list[str] = [msg("replica_status.resyncing", t"{replica.node} is resyncing: {size} left")]
     if replica.rate:
         parts.append(f"{format_bytes(replica.rate)}/s")
     if seconds >= HOUR:

@@ -36,9 +36,8 @@ def plan_restart(group: str, resources: Iterable[Resource], only: str = "") -> d
         raise Refused(
             msg(
                 "restart.no_program",
-                "{group} has no program that can restart on its own; run 'hasys stop {group}', then "
-                "'hasys start {group}'",
-                group=group,
+                t"{group} has no program that can restart on its own; run 'hasys stop {group}', then "
+                t"'hasys start {group}'",
             )
         )
     plan: dict[str, frozenset[str]] = {}
@@ -57,9 +56,7 @@ def plan_restart(group: str, resources: Iterable[Resource], only: str = "") -> d
 def explain_farm_restart(group: str) -> str:
     """Return why a farm cannot restart a single resource."""
     return msg(
-        "restart.farm_resource",
-        "a farm restarts all of its programs, one node at a time; run 'hasys restart {group}'",
-        group=group,
+        "restart.farm_resource", t"a farm restarts all of its programs, one node at a time; run 'hasys restart {group}'"
     )
 
 

@@ -47,7 +47,7 @@ def _assess(slot: pb.PostgreSQLSlot, database: api.DatabaseView) -> SlotSurvival
         elif copy is not None:
             copies.append(replica.node)
         elif replica.can_take_over:
-            problems.append(msg("slot_survival.no_copy", "{node} has no copy yet", node=replica.node))
+            problems.append(msg("slot_survival.no_copy", t"{replica.node} has no copy yet"))
     successors = {replica.node for replica in standbys if replica.can_take_over}
     if not successors:
         problems.append(msg("slot_survival.no_successor", "no replica can take over"))

@@ -50,9 +50,7 @@ def check_label(text: str) -> str:
         return ""
     suggestion = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")
     hint = (
-        msg("format.label_suggestion", "; try {suggestion}", suggestion=suggestion)
-        if _LABEL.fullmatch(suggestion) and text.isascii()
-        else ""
+        msg("format.label_suggestion", t"; try {suggestion}") if _LABEL.fullmatch(suggestion) and text.isascii() else ""
     )
     return msg(
         "format.dns_label",
@@ -111,29 +109,17 @@ def check_ip_prefix(text: str) -> str:
             text=_quote(text),
         )
     if ip.is_unspecified or ip.is_multicast or ip.is_loopback or ip == ipaddress.IPv4Address("255.255.255.255"):
-        return msg(
-            "format.address_not_movable",
-            "{address} cannot move between nodes: use an address in your network",
-            address=address,
-        )
+        return msg("format.address_not_movable", t"{address} cannot move between nodes: use an address in your network")
     if "%" in text:
         return msg(
             "format.address_scope", "{text}: remove the scope; the interface is a separate field", text=_quote(text)
         )
     if interface.version == 4 and network.prefixlen < 31:
         if ip == network.network_address:
-            return msg(
-                "format.network_address",
-                "{address} is the network address of {network}: use a host address",
-                address=address,
-                network=network,
-            )
+            return msg("format.network_address", t"{address} is the network address of {network}: use a host address")
         if ip == network.broadcast_address:
             return msg(
-                "format.broadcast_address",
-                "{address} is the broadcast address of {network}: use a host address",
-                address=address,
-                network=network,
+                "format.broadcast_address", t"{address} is the broadcast address of {network}: use a host address"
             )
     return ""
 
@@ -186,9 +172,7 @@ def check_mount_point(text: str) -> str:
             text=_quote(text),
         )
     if is_system_path(text):
-        return msg(
-            "format.system_path", "{text} is a system path: mount under /srv, /mnt or /var/lib, for example", text=text
-        )
+        return msg("format.system_path", t"{text} is a system path: mount under /srv, /mnt or /var/lib, for example")
     return ""
 
 
@@ -237,7 +221,7 @@ def check_persistent_file(text: str) -> str:
             text=_quote(text),
         )
     return (
-        msg("format.volatile_file", "{text} does not survive a reboot: specify a file on a disk", text=text)
+        msg("format.volatile_file", t"{text} does not survive a reboot: specify a file on a disk")
         if text.startswith(_VOLATILE_TREES)
         else ""
     )
@@ -287,9 +271,7 @@ def check_service_unit(text: str) -> str:
         )
     if text.endswith("@.service"):
         return msg(
-            "format.service_template",
-            "{text} is a template: specify an instance, such as postgresql@15-main.service",
-            text=text,
+            "format.service_template", t"{text} is a template: specify an instance, such as postgresql@15-main.service"
         )
     is_own_service = text.startswith("hasys") and text != MANAGER_UNIT  # No cluster depends on the web manager.
     return msg("format.own_service", "hasys cannot manage itself") if is_own_service else ""

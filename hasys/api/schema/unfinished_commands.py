@@ -113,9 +113,7 @@ def describe_record(record: pb.UnfinishedCommand, *, has_quorum: bool) -> str:
             + (
                 msg("unfinished_command.run", "Otherwise run:")
                 if record.group
-                else msg(
-                    "unfinished_command.run_on_host", "Otherwise run on {host}:", host=record.host
-                )  # It needs files.
+                else msg("unfinished_command.run_on_host", t"Otherwise run on {record.host}:")  # It needs files.
             )
         )
     else:

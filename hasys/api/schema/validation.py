@@ -75,7 +75,7 @@ def check_object(obj: pb.Object) -> list[Fault]:
             Fault(
                 ref,
                 "",
-                msg("validation.generated_by_farm", "is generated from farm {farm}: edit the farm instead", farm=farm),
+                msg("validation.generated_by_farm", t"is generated from farm {farm}: edit the farm instead"),
             )
         ]
     faults = [Fault(ref, field, error) for field, error in field_rules.check(message.metadata, "metadata")]
@@ -186,8 +186,7 @@ class _Validator:
                 if member is not None and resource_kind(member).has_filtered_address:
                     error = msg(
                         "validation.address_needs_command",
-                        "cannot be changed in a manifest: run 'hasys config set {ref} address=ADDRESS' first",
-                        ref=ref,
+                        t"cannot be changed in a manifest: run 'hasys config set {ref} address=ADDRESS' first",
                     )
                 yield Fault(ref, field, error + hint)
         if isinstance(message, pb.Group):
@@ -265,8 +264,7 @@ class _Validator:
                     field,
                     msg(
                         "validation.precondition_unknown",
-                        "the group has no monitor {name!r}: apply it together with the group",
-                        name=name,
+                        t"the group has no monitor {name!r}: apply it together with the group",
                     ),
                 )
             elif obj.monitor.spec.on == mpb.MonitorSpec.Active:
@@ -275,8 +273,7 @@ class _Validator:
                     field,
                     msg(
                         "validation.precondition_on_active",
-                        "monitor {name!r} runs only on the Active: set on: Standby or on: All",
-                        name=name,
+                        t"monitor {name!r} runs only on the Active: set on: Standby or on: All",
                     ),
                 )
 
@@ -372,8 +369,7 @@ class _Validator:
                 "metadata.group",
                 msg(
                     "validation.group_not_applied",
-                    "group {group!r} does not exist: apply it first or in the same request",
-                    group=ref.group,
+                    t"group {ref.group!r} does not exist: apply it first or in the same request",
                 ),
                 missing_group=ref.group,
             )
@@ -382,11 +378,7 @@ class _Validator:
             yield Fault(
                 ref,
                 "metadata.group",
-                msg(
-                    "validation.group_deleting",
-                    "group {group!r} is being deleted: wait until it is gone",
-                    group=ref.group,
-                ),
+                msg("validation.group_deleting", t"group {ref.group!r} is being deleted: wait until it is gone"),
             )
         yield from self._check_unique_name(ref)
 
@@ -399,10 +391,7 @@ class _Validator:
                 others.append(other)
         for other in others:
             message = msg(
-                "validation.name_in_use",
-                "{other} already has this name in group {group!r}: choose another name",
-                other=other,
-                group=ref.group,
+                "validation.name_in_use", t"{other} already has this name in group {ref.group!r}: choose another name"
             )
             yield Fault(ref, "metadata.name", message + self._state.prune_hint(other, ref), is_self_contained=True)
 

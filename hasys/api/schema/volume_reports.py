@@ -17,10 +17,8 @@ def list_reverted_nodes(volume: pb.ReplicatedVolume) -> list[str]:
 def describe_revert(node: str, volume: str) -> str:
     return msg(
         "replicated_volume.reverted",
-        "{node} was reverted to a snapshot, so its replica of {volume} is outdated; to save it in an image and "
-        "replace it, run 'hasys data volume resolve {volume} --victim {node}'",
-        node=node,
-        volume=volume,
+        t"{node} was reverted to a snapshot, so its replica of {volume} is outdated; to save it in an image and "
+        t"replace it, run 'hasys data volume resolve {volume} --victim {node}'",
     )
 
 

@@ -128,11 +128,7 @@ def stray_character_hint(text: str, line: int) -> str:
         (name for nearby in reversed(nearby_lines) for char, name in _INVISIBLE_CHARS.items() if char in nearby), ""
     )
     return (
-        msg(
-            "yaml.invisible_character",
-            "; the text contains {description}: use plain spaces instead",
-            description=description,
-        )
+        msg("yaml.invisible_character", t"; the text contains {description}: use plain spaces instead")
         if description
         else ""
     )

@@ -117,10 +117,8 @@ def _choose_interface(ref: Ref, vip: pb.VirtualIP, nodes: Iterable[str], metrics
                 if candidates
                 else msg(
                     "validation.no_interface_in_network",
-                    "{node} has no known interface in {network}: use an address in its network, or specify the "
-                    "interface",
-                    node=node,
-                    network=network,
+                    t"{node} has no known interface in {network}: use an address in its network, or specify the "
+                    t"interface",
                 )
             )
             yield Fault(ref, "spec.interface", message)

@@ -198,7 +198,7 @@ class Authorizer:
 
     def _build_denied_error(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
         scope = (
-            msg("authorization.scope_group", "group {group}", group=group)
+            msg("authorization.scope_group", t"group {group}")
             if group and rule.scope is Scope.GROUP
             else msg("authorization.scope_all", "all groups")
         )
@@ -211,11 +211,7 @@ class Authorizer:
         return Denied(
             msg(
                 "authorization.role_required",
-                "{actor} is not allowed to {action}: the {role} role is required in {scope}",
-                actor=caller.actor,
-                action=rule.action,
-                role=rule.role,
-                scope=scope,
+                t"{caller.actor} is not allowed to {rule.action}: the {rule.role} role is required in {scope}",
             )
         )
 
@@ -305,9 +301,7 @@ class Authorizer:
 def elevation_required(caller: Caller) -> ElevationRequired:
     return ElevationRequired(
         msg(
-            "authorization.elevation_required",
-            "{actor} must confirm their identity to act as an administrator",
-            actor=caller.actor,
+            "authorization.elevation_required", t"{caller.actor} must confirm their identity to act as an administrator"
         )
     )
 

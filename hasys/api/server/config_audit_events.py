@@ -145,7 +145,7 @@ def describe_diff(before: dict[str, Any], after: dict[str, Any]) -> str:
     parts = []
     for field, old, new in _diff(before, after, ""):
         parts.append(
-            msg("api.field_changed", "{field} changed", field=field)
+            msg("api.field_changed", t"{field} changed")
             if _ENVIRONMENT_PATH in field
             else f"{field}: {_format_value(old)} -> {_format_value(new)}"
         )

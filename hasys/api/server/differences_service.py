@@ -198,9 +198,7 @@ class DifferencesService:
                     )
                 )
             if fingerprint and not request.revoke and fingerprint != differences.difference_fingerprint(stored[key]):
-                raise Refused(
-                    msg("api.difference_changed", "{key} has changed in the meantime; review it again", key=key)
-                )
+                raise Refused(msg("api.difference_changed", t"{key} has changed in the meantime; review it again"))
         keys = sorted(accepted & set(request.keys) if request.revoke else request.keys)
         if not keys:
             return []
@@ -247,7 +245,7 @@ class DifferencesService:
         """Keep a node's facts, and return False if the node refers to facts that this leader does not have."""
         if not report.unchanged:
             if report.ByteSize() > MAX_REPORT_BYTES:
-                raise TooLarge(msg("api.facts_too_large", "the facts of {group} are too large", group=report.group))
+                raise TooLarge(msg("api.facts_too_large", t"the facts of {report.group} are too large"))
             reports.facts[node] = api.GroupFacts()  # A part of the request would keep all of it in memory.
             reports.facts[node].CopyFrom(report)
         elif node not in reports.facts or reports.facts[node].version != report.version:

@@ -74,9 +74,9 @@ def plan_resolution(
         writes.resolved = True
     what = describe_writes(chosen, _format_utc)
     if request.put_back:
-        cause = msg("divergence.put_back", "these writes are back in service: {what}", what=what)
+        cause = msg("divergence.put_back", t"these writes are back in service: {what}")
     else:
-        cause = msg("divergence.given_up", "these writes stay in the quarantine: {what}", what=what)
+        cause = msg("divergence.given_up", t"these writes stay in the quarantine: {what}")
     reason = "DivergencePartlyResolved" if list_unresolved(group.status) else "DivergenceResolved"
     return _build_mutations(group, reason, cause, chosen[0].node, actor, clock)
 

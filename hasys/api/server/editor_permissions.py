@@ -109,7 +109,6 @@ def _check_references_visible(ref: Ref, references: Mapping[str, str], permissio
                 f"spec.{field}",
                 msg(
                     "authorization.group_not_visible",
-                    "group {group!r} does not exist, or you are not allowed to view it",
-                    group=group,
+                    t"group {group!r} does not exist, or you are not allowed to view it",
                 ),
             )

@@ -206,8 +206,7 @@ class Forwarder:
             raise Unavailable(
                 msg(
                     "api.leader_unknown",
-                    "{leader} is the leader, but this server does not know that member yet: try again",
-                    leader=leader,
+                    t"{leader} is the leader, but this server does not know that member yet: try again",
                 )
             )
         return member
@@ -249,7 +248,7 @@ class Forwarder:
 def no_leader_message(engine: ConsensusEngine, name: str = "") -> str:
     status = engine.status()
     if status.leader is not None:
-        return msg("api.leader_just_elected", "{leader} was just elected: try again", leader=status.leader)
+        return msg("api.leader_just_elected", t"{status.leader} was just elected: try again")
     return msg(
         "api.no_leader", "no leader: {cause}; a majority is required", cause=_describe_reachable_voters(engine, name)
     )

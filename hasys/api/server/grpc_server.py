@@ -471,9 +471,7 @@ def is_local_address(address: str, port: int) -> bool:
                 raise Refused(
                     msg(
                         "api.port_in_use",
-                        "API: {address} port {port} is in use: stop the other process, or change the port",
-                        address=address,
-                        port=port,
+                        t"API: {address} port {port} is in use: stop the other process, or change the port",
                     )
                 ) from None
             return False

@@ -67,14 +67,10 @@ def _apply(request: api_pb2.ChangeCopiesRequest, group: pb.Group, record: Replic
     assignment = group.status.assignment
     if request.HasField("rollback"):
         if assignment.node or not assignment.stopped:
-            raise Refused(
-                msg("major_upgrade.not_stopped", "{group} must be stopped for a rollback", group=request.group)
-            )
+            raise Refused(msg("major_upgrade.not_stopped", t"{request.group} must be stopped for a rollback"))
         return major_version_change.apply_rollback(record, Rollback(request.rollback.system), request.node)
     if (assignment.node, assignment.epoch) != (request.node, request.epoch):
-        raise Refused(
-            msg("major_upgrade.group_moved", "{node} no longer runs {group}", node=request.node, group=request.group)
-        )
+        raise Refused(msg("major_upgrade.group_moved", t"{request.node} no longer runs {request.group}"))
     if request.HasField("finish"):
         return major_version_change.apply_finish(record)
     fields = request.upgrade

@@ -511,8 +511,7 @@ def _forwarding_error(node: str, error: grpc.aio.AioRpcError) -> HasysError:
         return Refused(
             msg(
                 "api.node_unimplemented",
-                "the version on {node} does not support this request: finish the upgrade first",
-                node=node,
+                t"the version on {node} does not support this request: finish the upgrade first",
             )
         )
     converted = from_status(error)

@@ -64,11 +64,7 @@ class OperationsService:
             call.caller.require_admin(msg("permission.restart_processes", "restart processes"))
         if not call.caller.is_unrestricted and spec.node != call.caller.name:
             raise Denied(
-                msg(
-                    "authorization.own_node_only",
-                    "{actor} can request operations only for its own node",
-                    actor=call.caller.actor,
-                )
+                msg("authorization.own_node_only", t"{call.caller.actor} can request operations only for its own node")
             )
         if not call.caller.is_unrestricted and (spec.type in _NEEDS_HUMAN_JUDGMENT or spec.force):
             raise Denied(

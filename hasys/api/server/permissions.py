@@ -84,14 +84,12 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Resources/Watch", ""): _READ,
     ("Resources/Apply", ""): _EDIT,
     **{
-        ("Resources/Apply", kind): _admin_rule(msg("permission.apply_kind", "apply objects of kind {kind}", kind=kind))
+        ("Resources/Apply", kind): _admin_rule(msg("permission.apply_kind", t"apply objects of kind {kind}"))
         for kind in _CLUSTER_KINDS
     },
     ("Resources/Delete", ""): _DELETE,
     **{
-        ("Resources/Delete", kind): _admin_rule(
-            msg("permission.delete_kind", "delete objects of kind {kind}", kind=kind)
-        )
+        ("Resources/Delete", kind): _admin_rule(msg("permission.delete_kind", t"delete objects of kind {kind}"))
         for kind in _CLUSTER_KINDS
     },
     ("Resources/Report", ""): _admin_rule(msg("permission.report", "report status"), NodeAccess.ITSELF),

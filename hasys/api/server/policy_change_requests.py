@@ -181,9 +181,7 @@ class PolicyChangePlanner:
     def _check_no_change_in_progress(self) -> None:
         voters = [member.name for member in self._members if member.name not in self._learners]
         if change := cluster_policy.describe_change(self.record, self._members, voters):
-            raise Refused(
-                msg("api.policy_change_in_progress", "another change is in progress: {change}", change=change)
-            )
+            raise Refused(msg("api.policy_change_in_progress", t"another change is in progress: {change}"))
 
     def _is_pair_without(self, name: str, left_behind: Collection[str] = ()) -> bool:
         joining = {*self._learners} - {*left_behind}

@@ -62,7 +62,7 @@ def _record_failed_check(monitor: pb.Monitor, node: str, method: ProofMethod, ca
     if status.passing:
         _record(monitor, node, method, ProofOutcome.FAILED, cause)
     else:
-        cause = msg("proof.fails_everywhere", "{cause}; the check did not pass on the Active either", cause=cause)
+        cause = msg("proof.fails_everywhere", t"{cause}; the check did not pass on the Active either")
         _record(monitor, node, method, ProofOutcome.INCONCLUSIVE, cause)
 
 

@@ -55,9 +55,7 @@ def plan_record_change(
         raise Refused(
             msg(
                 "api.wrong_first_replica",
-                "the first replica is the one on {first}, not on {node} (spec.initialPrimary)",
-                first=first,
-                node=request.node,
+                t"the first replica is the one on {first}, not on {request.node} (spec.initialPrimary)",
             )
         )
     if volume is not None:

@@ -179,15 +179,9 @@ class ResourcesService:
         if obj is None:
             if ref.group:
                 raise NotFound(
-                    msg(
-                        "api.member_object_not_found",
-                        "{kind} {name!r} does not exist in group {group!r}",
-                        kind=ref.kind,
-                        name=ref.name,
-                        group=ref.group,
-                    )
+                    msg("api.member_object_not_found", t"{ref.kind} {ref.name!r} does not exist in group {ref.group!r}")
                 )
-            raise NotFound(msg("api.object_not_found", "{kind} {name!r} does not exist", kind=ref.kind, name=ref.name))
+            raise NotFound(msg("api.object_not_found", t"{ref.kind} {ref.name!r} does not exist"))
         return obj
 
     # ------------------------------------------------------------ apply and delete
@@ -301,9 +295,7 @@ class ResourcesService:
                     "",
                     msg(
                         "validation.waits_for_deletion",
-                        "{other} of group {group!r} must be deleted first: apply this again when it is gone",
-                        other=other,
-                        group=other.group,
+                        t"{other} of group {other.group!r} must be deleted first: apply this again when it is gone",
                     ),
                 )
                 for ref, other in waiting.items()
@@ -381,7 +373,7 @@ class ResourcesService:
                 )
             )
         if before.metadata.HasField("deleting"):
-            raise Conflict(msg("api.object_deleting", "{ref}: is being deleted: wait until it is gone", ref=ref))
+            raise Conflict(msg("api.object_deleting", t"{ref}: is being deleted: wait until it is gone"))
         action = "unchanged" if has_same_spec(old, obj) else "configured"
         return action, store_pb2.Mutation(put_spec=obj, expect_version=expected_version)
 
@@ -602,7 +594,7 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
     kind, resource = ref_of(obj).kind, unwrap_resource(obj)
     if resource is not None and (feature := resource_kind(resource).feature_level(resource)):
         return feature
-    return msg("feature.kind", "kind {kind}", kind=kind), KINDS[kind].level
+    return msg("feature.kind", t"kind {kind}"), KINDS[kind].level
 
 
 def _unknown_kind(kind: str) -> UnknownKind:

@@ -95,8 +95,7 @@ class ResponseFilter:
             raise Denied(
                 msg(
                     "authorization.response_administrator_only",
-                    "{actor} is not allowed to read this: an administrator is required",
-                    actor=self.caller.actor,
+                    t"{self.caller.actor} is not allowed to read this: an administrator is required",
                 )
             )
         if self._visibility.allows(response):
@@ -105,12 +104,11 @@ class ResponseFilter:
             raise NotFound(
                 msg(
                     "api.operation_not_found",
-                    "operation {name!r} does not exist, or finished too long ago",
-                    name=response.metadata.name,
+                    t"operation {response.metadata.name!r} does not exist, or finished too long ago",
                 )
             )
         ref = ref_of(response)
-        raise NotFound(msg("api.object_not_found", "{kind} {name!r} does not exist", kind=ref.kind, name=ref.name))
+        raise NotFound(msg("api.object_not_found", t"{ref.kind} {ref.name!r} does not exist"))
 
     def _add_roles(self, status: api.StatusResponse) -> None:
         """Add the caller's roles for display, which include a role that still needs elevation."""

@@ -179,7 +179,7 @@ def _save_originals(dropped: DroppedSettings) -> list[str]:
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
             file.write("---\n".join(dump_yaml(manifest_of(obj)) for obj in dropped.originals))
     except (OSError, RuntimeError) as error:  # The second means that the user has no home directory.
-        return [msg("cli_apply.not_saved", "warning: cannot save the earlier manifest: {error}", error=error)]
+        return [msg("cli_apply.not_saved", t"warning: cannot save the earlier manifest: {error}")]
     return [
         msg(
             "cli_apply.saved",
@@ -455,7 +455,5 @@ async def _delete_dry_run(refs: Sequence[Ref], existing: Collection[Ref]) -> Asy
     for ref in refs:
         if ref in existing:
             yield ref
-    if not_found := [
-        msg("cli_delete.not_found", "{ref}: no such object", ref=ref) for ref in refs if ref not in existing
-    ]:
+    if not_found := [msg("cli_delete.not_found", t"{ref}: no such object") for ref in refs if ref not in existing]:
         raise NotFound(join_texts("\n", not_found))

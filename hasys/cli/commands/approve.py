@@ -47,7 +47,7 @@ def approve(code: str | None, reject: bool, yes: bool) -> None:
         raise Refused(describe_not_waiting(task.id, task.state))
     if reject:
         run_with_client(lambda cluster: cluster.cancel_task(task))
-        echo(msg("cli_approve.rejected", "Rejected task {id}.", id=task.id))
+        echo(msg("cli_approve.rejected", t"Rejected task {task.id}."))
         return
     for line in describe(task):
         echo(line)
@@ -177,9 +177,7 @@ async def _find(cluster: ClusterClient, code: str) -> api.Task:
         await asyncio.gather(*requests, return_exceptions=True)
     errors = [str(error) for request in requests if not isinstance(error := request.exception(), NotFound)]
     advice = msg(
-        "cli_approve.unknown_code",
-        "no task has the code {code!r}: run 'hasys manager approve' to list the codes",
-        code=code,
+        "cli_approve.unknown_code", t"no task has the code {code!r}: run 'hasys manager approve' to list the codes"
     )
     raise NotFound(join_texts("; ", [advice, *errors]))
 
@@ -205,7 +203,7 @@ def _print_waiting(tasks: list[api.Task]) -> None:
 
 async def _approve_and_follow(cluster: ClusterClient, task: api.Task) -> None:
     task = await cluster.approve_task(task)
-    warn(msg("cli_approve.started", "Started task {id}. It continues if you press Ctrl-C.", id=task.id))
+    warn(msg("cli_approve.started", t"Started task {task.id}. It continues if you press Ctrl-C."))
     async for _ in (attempts := Attempts(_MAX_SILENCE_SECONDS, _POLL_SECONDS)):
         try:
             previous, task = task, await cluster.task(task.node, task.id)
@@ -220,4 +218,4 @@ async def _approve_and_follow(cluster: ClusterClient, task: api.Task) -> None:
     else:
         raise TimedOut(obstacle)
     if task.state != SUCCEEDED:
-        raise Refused(msg("cli_approve.failed", "task {id} did not succeed ({state})", id=task.id, state=task.state))
+        raise Refused(msg("cli_approve.failed", t"task {task.id} did not succeed ({task.state})"))

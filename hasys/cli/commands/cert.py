@@ -200,20 +200,13 @@ def _renew_certificate(files: Credentials, ca_dir: Path) -> None:
     old = read_certificate(certificate)
     if organization(old) != authority.organization:
         raise Refused(
-            msg(
-                "cli_cert.other_cluster",
-                "{certificate} belongs to a different cluster than the CA in {ca_dir}",
-                certificate=certificate,
-                ca_dir=ca_dir,
-            )
+            msg("cli_cert.other_cluster", t"{certificate} belongs to a different cluster than the CA in {ca_dir}")
         )
     if not is_issued_by(old, *CaDirectory(ca_dir).known_certificates()):
         raise Refused(
             msg(
                 "cli_cert.not_signed_by_ca",
-                "{certificate} was not signed by the CA in {ca_dir}, so it cannot be renewed",
-                certificate=certificate,
-                ca_dir=ca_dir,
+                t"{certificate} was not signed by the CA in {ca_dir}, so it cannot be renewed",
             )
         )
     if organizational_unit(old) not in ("node", "admin", "person"):
@@ -229,13 +222,12 @@ def _renew_certificate(files: Credentials, ca_dir: Path) -> None:
         raise Refused(
             msg(
                 "cli_cert.fixed_lifetime",
-                "{certificate} was issued with --days, so it is not extended; issue a new one with 'hasys cluster "
-                "cert issue'",
-                certificate=certificate,
+                t"{certificate} was issued with --days, so it is not extended; issue a new one with 'hasys cluster "
+                t"cert issue'",
             )
         )
     date = _format_date(CaDirectory(ca_dir).reissue(files).not_valid_after_utc)
-    echo(msg("cli_cert.renewed", "{certificate} renewed until {date}", certificate=certificate, date=date))
+    echo(msg("cli_cert.renewed", t"{certificate} renewed until {date}"))
 
 
 @cert.command("fetch-ca", short_help="Copy the CA key from another server to this one.")
@@ -328,8 +320,7 @@ def issue(name: str, person: bool, admin: bool, days: int | None, ca: Path, out:
         raise ConfigRefused(
             msg(
                 "cli_cert.invalid_name",
-                "{name!r} is not a valid DNS label; use at most 63 characters from a-z, 0-9 and '-'",
-                name=name,
+                t"{name!r} is not a valid DNS label; use at most 63 characters from a-z, 0-9 and '-'",
             )
         )
     settings_file = _find_client_settings(ca)
@@ -379,8 +370,7 @@ def _check_user_name(name: str) -> None:
         raise ConfigRefused(
             msg(
                 "cli_cert.invalid_user_name",
-                "{name!r} cannot be used in a certificate; use at most 64 characters, without '=', '#' or '/'",
-                name=name,
+                t"{name!r} cannot be used in a certificate; use at most 64 characters, without '=', '#' or '/'",
             )
         )
 
@@ -401,9 +391,7 @@ def _find_certificates(path: Path) -> list[Path]:
         return [path]
     files = sorted(path.glob("*.crt"))
     if not files:
-        raise ConfigRefused(
-            msg("cli_cert.none_in_directory", "{path}: no certificate (*.crt) in this directory", path=path)
-        )
+        raise ConfigRefused(msg("cli_cert.none_in_directory", t"{path}: no certificate (*.crt) in this directory"))
     return files
 
 

@@ -99,18 +99,16 @@ def diff(
         raise Refused(
             msg(
                 "cli_diff.remaining",
-                "breaking differences remain; correct them yourself, or accept intended ones with 'hasys doctor diff "
-                "{group} --accept KEY'",
-                group=group,
+                t"breaking differences remain; correct them yourself, or accept intended ones with 'hasys doctor diff "
+                t"{group} --accept KEY'",
             )
         )
     if any(map(needs_equal_nodes, response.differences)):
         print_message(
             msg(
                 "cli_diff.advice",
-                "Make the nodes equal with 'hasys doctor diff {group} --fix', or accept an intended difference with "
-                "'hasys doctor diff {group} --accept KEY'.",
-                group=group,
+                t"Make the nodes equal with 'hasys doctor diff {group} --fix', or accept an intended difference with "
+                t"'hasys doctor diff {group} --accept KEY'.",
             )
         )
 
@@ -123,7 +121,7 @@ def _row(item: api.DifferenceView) -> list[str | Text]:
     message = get_prose(item, "message")
     if item.accepted:
         severity = Text(translate(msg("cli_diff.accepted", "Accepted")), style="dim")
-        note = msg("cli_diff.accepted_by", "accepted by {actor}", actor=item.acceptance.actor)
+        note = msg("cli_diff.accepted_by", t"accepted by {item.acceptance.actor}")
         message = concat(message, "; ", note, f": {item.acceptance.reason}" if item.acceptance.reason else "")
     elif item.severity == BREAKING:
         severity = Text(translate(msg("cli_diff.breaking", "Breaking")), style="red")
@@ -143,7 +141,7 @@ def summary_lines(response: api.DifferencesResponse) -> Iterator[str]:
             names=", ".join(response.unreported),
         )
     elif not response.compared:
-        yield msg("cli_diff.nothing", "{group} runs no program, so there is nothing to compare", group=response.group)
+        yield msg("cli_diff.nothing", t"{response.group} runs no program, so there is nothing to compare")
     elif not response.differences:
         yield msg(
             "cli_diff.none",

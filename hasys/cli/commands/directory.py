@@ -83,22 +83,11 @@ def _find_directories(status: api.StatusResponse, name: str) -> Sequence[tuple[a
     ]
     if name and not matches:
         raise NotFound(
-            msg(
-                "cli_directory.not_found",
-                "replicated directory {name} not found; list them with 'hasys data status'",
-                name=name,
-            )
+            msg("cli_directory.not_found", t"replicated directory {name} not found; list them with 'hasys data status'")
         )
     if name and len(matches) > 1:
         names = ", ".join(f"{group.name}/{resource_view.name}" for group, resource_view in matches)
-        raise Refused(
-            msg(
-                "cli_directory.ambiguous",
-                "{name} exists in several groups; choose one of {names}",
-                name=name,
-                names=names,
-            )
-        )
+        raise Refused(msg("cli_directory.ambiguous", t"{name} exists in several groups; choose one of {names}"))
     return matches
 
 

@@ -18,4 +18,4 @@ def relabel(path: str) -> None:
     node. A running service sees the new label after the group's next start or switchover.
     """
     count = replica_labels.relabel(os.path.realpath(path))
-    print_message(msg("cli_directory.relabeled", "{path}: labels changed: {count}", path=path, count=count))
+    print_message(msg("cli_directory.relabeled", t"{path}: labels changed: {count}"))

@@ -114,9 +114,7 @@ def print_page(page: str) -> None:
             text = _fit_terminal(text)
     elif not (text := _describe_matches(page)):
         raise NotFound(
-            msg(
-                "cli_docs.page_not_found", "page {page!r} not found; list the pages with 'hasys help --list'", page=page
-            )
+            msg("cli_docs.page_not_found", t"page {page!r} not found; list the pages with 'hasys help --list'")
         )
     if sys.stdout.isatty():
         click.echo_via_pager(text)

@@ -284,7 +284,7 @@ def _check_free_space(directory: Path) -> Finding:
     return Finding(
         state,
         "disk space",
-        msg("cli_doctor.free_space", "{free_mib:.0f} MiB free at {directory}", free_mib=free_mib, directory=directory),
+        msg("cli_doctor.free_space", t"{free_mib:.0f} MiB free at {directory}"),
         "" if state == GOOD else msg("cli_doctor.free_up_space", "make at least 1 GiB available"),
     )
 

@@ -48,7 +48,7 @@ def check_group(ctx: click.Context, group: str, output: str) -> None:
         if view is None:
             parent = ctx.parent and ctx.parent.command
             hint = parent.suggest_command(group) if isinstance(parent, TableGroup) else ""
-            raise NotFound(msg("cli_status.group_not_found", "Group/{group}: no such group", group=group) + hint)
+            raise NotFound(msg("cli_status.group_not_found", t"Group/{group}: no such group") + hint)
         service = _check_service(view, status)
         if service.state == BAD:
             return [service]
@@ -66,7 +66,7 @@ def check_group(ctx: click.Context, group: str, output: str) -> None:
 
 
 def _advise(command: str) -> str:
-    return msg("doctor_group.run", "run '{command}'", command=command)
+    return msg("doctor_group.run", t"run '{command}'")
 
 
 def _check_service(group: api.GroupView, status: api.StatusResponse) -> Finding:
@@ -93,7 +93,7 @@ def _check_failover_without_majority(group: api.GroupView, status: api.StatusRes
         return Finding(BAD, "failover", format_no_quorum(status.cluster), _advise("hasys status"))
     names = ", ".join(node.name for node in list_lost_nodes(status))
     found = _describe_outage(group, get_prose(group, "alone") or NOT_REDUNDANT)
-    return Finding(BAD, "failover", found, msg("doctor_group.reconnect", "start or reconnect {names}", names=names))
+    return Finding(BAD, "failover", found, msg("doctor_group.reconnect", t"start or reconnect {names}"))
 
 
 def _describe_outage(group: api.GroupView, cause: str) -> str:
@@ -126,7 +126,7 @@ def _check_failover(group: api.GroupView, response: api.WhatIfResponse, cluster:
     if group.in_maintenance:
         name = group.name if group.maintenance else group.active
         cause, fix = (
-            msg("maintenance.is_on", "{name} is in maintenance mode", name=name),
+            msg("maintenance.is_on", t"{name} is in maintenance mode"),
             _advise(f"hasys maintenance off {name}"),
         )
     elif group.paused:

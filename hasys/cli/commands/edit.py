@@ -92,15 +92,14 @@ async def _fetch_editable(cluster: ClusterClient, selection: Selection) -> tuple
     raise_if_not_found(not_found)
     obj, ref = objects[0], ref_of(objects[0])
     if not KINDS[ref.kind].user_writable:
-        raise Refused(msg("cli_edit.read_only_kind", "objects of kind {kind} cannot be edited", kind=ref.kind))
+        raise Refused(msg("cli_edit.read_only_kind", t"objects of kind {ref.kind} cannot be edited"))
     group = ref.name if ref.kind == "Group" else ref.group
     groups = (await cluster.list("Group")).objects if group else ()
     if not any(other.group.metadata.name == group and other.group.spec.module.name for other in groups):
         return obj, ""
     return obj, msg(
         "cli_edit.group_from_module",
-        "a module created group {group}, so 'hasys module upgrade' resets what the module defines",
-        group=group,
+        t"a module created group {group}, so 'hasys module upgrade' resets what the module defines",
     )
 
 
@@ -141,11 +140,7 @@ async def _apply_edited(cluster: ClusterClient, manifests: Manifests, original: 
             or manifest_of(current) != manifest_of(original)
         ):
             raise Conflict(
-                msg(
-                    "cli_edit.conflict",
-                    "{ref} was changed or deleted while you were editing it; nothing was applied",
-                    ref=ref,
-                )
+                msg("cli_edit.conflict", t"{ref} was changed or deleted while you were editing it; nothing was applied")
             )
         metadata(manifests.objects[0]).resource_version = metadata(current).resource_version
         try:
@@ -163,4 +158,4 @@ def _keep_if_changed(path: Path, original_text: bytes) -> None:
     if not path.exists() or path.read_bytes() == original_text:
         path.unlink(missing_ok=True)
     else:
-        warn(msg("cli_edit.file_kept", "your changes are saved in {path}", path=path))
+        warn(msg("cli_edit.file_kept", t"your changes are saved in {path}"))

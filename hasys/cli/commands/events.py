@@ -314,9 +314,7 @@ async def _require_known_group(cluster: ClusterClient, group: str, records: Sequ
     if group and not records:
         groups = [o.group.metadata.name for o in (await cluster.list("Group")).objects]
         if group not in groups:
-            raise NotFound(
-                msg("cli_events.group_not_found", "Group/{group}: no such group, and no records of one", group=group)
-            )
+            raise NotFound(msg("cli_events.group_not_found", t"Group/{group}: no such group, and no records of one"))
 
 
 def _print_new_event(event: pb.Event, output: str, printer: RowPrinter, time_formatter: TimeFormatter) -> None:

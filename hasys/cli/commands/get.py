@@ -179,11 +179,11 @@ def _print_tables(all_objects: list[pb.Object], selection: Selection, *, wide: b
 def _describe_empty_result(kind: str, group: str) -> str:
     """Return the message for a query without results. ``kind`` is a plural, or "" if several kinds were queried."""
     if kind and group:
-        return msg("cli_get.none_of_kind_in_group", "no {kind} in group {group}", kind=kind, group=group)
+        return msg("cli_get.none_of_kind_in_group", t"no {kind} in group {group}")
     if kind:
-        return msg("cli_get.none_of_kind", "no {kind}", kind=kind)
+        return msg("cli_get.none_of_kind", t"no {kind}")
     if group:
-        return msg("cli_get.no_objects_in_group", "no objects in group {group}", group=group)
+        return msg("cli_get.no_objects_in_group", t"no objects in group {group}")
     return msg("cli_get.no_objects", "no objects")
 
 

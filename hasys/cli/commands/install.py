@@ -97,7 +97,7 @@ def install(
             unit_dir=unit_dir,
             on_progress=echo,
             on_warning=warn,
-            on_written=lambda unit: echo(msg("cli_install.unit_written", "{unit} written", unit=unit)),
+            on_written=lambda unit: echo(msg("cli_install.unit_written", t"{unit} written")),
         )
         return
     config = load(path)

@@ -80,11 +80,7 @@ def _check_arbiter_storage(config: NodeConfig) -> None:
         result = probe_storage(StorageSlot.from_config(config), config.members, lock_lifetime_of(config))
     except Refused as error:
         raise Refused(
-            msg(
-                "cli_join.arbiter_unusable",
-                "this node cannot use the arbiter: {error}. Then run this command again",
-                error=error,
-            )
+            msg("cli_join.arbiter_unusable", t"this node cannot use the arbiter: {error}. Then run this command again")
         ) from None
     for warning in result.warnings:
         warn(msg("cli_member.warning", "warning: {message}", message=warning))
@@ -113,8 +109,7 @@ def _copy_ca_key(config: NodeConfig, inviter: str) -> None:
         warn(
             msg(
                 "cli_join.ca_not_copied",
-                "warning: the CA key was not copied: {error}; run 'hasys cluster cert fetch-ca' here later",
-                error=error,
+                t"warning: the CA key was not copied: {error}; run 'hasys cluster cert fetch-ca' here later",
             )
         )
         return
@@ -146,9 +141,7 @@ def _start_member(config: NodeConfig) -> None:
         echo(
             msg(
                 "cli_join.no_systemd",
-                "systemd is not running on this machine; start hasys with: hasys {verb} run --config {path}",
-                verb=verb,
-                path=config.path,
+                t"systemd is not running on this machine; start hasys with: hasys {verb} run --config {config.path}",
             )
         )
         return

@@ -43,8 +43,7 @@ def logs(node: str, follow: bool, lines: int) -> None:
             warn(
                 msg(
                     "cli_logs.no_log",
-                    "{node} has no log: neither 'hasys node run' nor a unit from 'hasys install' is running there",
-                    node=node,
+                    t"{node} has no log: neither 'hasys node run' nor a unit from 'hasys install' is running there",
                 )
             )
 

@@ -183,17 +183,15 @@ def _is_own_hold(target: pb.OperationSpec, status: api.StatusResponse) -> bool:
 def _describe_drain(node: str) -> str:
     return msg(
         "cli_maintenance.drained",
-        "{node} is still drained; to end that, run 'hasys maintenance off {node} --evacuate'",
-        node=node,
+        t"{node} is still drained; to end that, run 'hasys maintenance off {node} --evacuate'",
     )
 
 
 def _describe_pause(group: str) -> str:
     return msg(
         "cli_maintenance.paused",
-        "automatic failover of {group} is still paused; to end that, run 'hasys maintenance off "
-        "{group} --failover-only'",
-        group=group,
+        t"automatic failover of {group} is still paused; to end that, run 'hasys maintenance off "
+        t"{group} --failover-only'",
     )
 
 

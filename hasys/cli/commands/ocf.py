@@ -129,13 +129,7 @@ def _print_description(description: api.DescribeOcfAgentResponse) -> None:
         ],
     )
     click.echo()
-    echo(
-        msg(
-            "cli_ocf.manifest_hint",
-            "For a manifest, run 'hasys ocf describe {agent} -o yaml'.",
-            agent=description.agent,
-        )
-    )
+    echo(msg("cli_ocf.manifest_hint", t"For a manifest, run 'hasys ocf describe {description.agent} -o yaml'."))
 
 
 def _print_agent_text(text: str, margin: str) -> None:

@@ -176,9 +176,7 @@ def cancel_pending(kind: _OperationType.ValueType, group: str, reason: str, time
     )
     operation = describe_operation(pb.OperationSpec(type=kind, group=group))
     if not names:
-        raise Refused(
-            msg("cli_cancel.none", "no {operation} is pending, so there is nothing to cancel", operation=operation)
-        )
+        raise Refused(msg("cli_cancel.none", t"no {operation} is pending, so there is nothing to cancel"))
     if len(names) > 1:
         raise Refused(
             msg(
@@ -301,10 +299,8 @@ def failover(
         raise click.UsageError(
             msg(
                 "cli_failover.force_required",
-                "failover forces the move and requires --force; for a graceful move, use 'hasys switchover "
-                "{group} --to {node}'",
-                group=group,
-                node=node,
+                t"failover forces the move and requires --force; for a graceful move, use 'hasys switchover "
+                t"{group} --to {node}'",
             )
         )
     spec = pb.OperationSpec(type=_OperationType.Failover, group=group, node=node, force=True, reason=reason)
@@ -374,8 +370,7 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
         _confirm(
             msg(
                 "cli_fence_confirm.confirm",
-                "Is {node} powered off, and will it stay off? A wrong answer can destroy data",
-                node=node,
+                t"Is {node} powered off, and will it stay off? A wrong answer can destroy data",
             )
         )
     execute(pb.OperationSpec(type=_OperationType.FenceConfirm, node=node, reason=reason), timeout)
@@ -394,7 +389,7 @@ def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
     spec = pb.OperationSpec(type=_OperationType.Stop, group=group, reason=reason)
     if not yes and not is_dry_run() and _is_interactive() and (warning := _dependents_warning(spec)):
         print_message(warning)
-        _confirm(msg("cli_stop.confirm", "Stop {group} anyway", group=group))
+        _confirm(msg("cli_stop.confirm", t"Stop {group} anyway"))
     execute(spec, timeout)
 
 

@@ -59,9 +59,7 @@ def list_entries(output: str, config: Path | None) -> None:
     for record, cause in index.damaged().items():
         echo(
             msg(
-                "cli_quarantine.record_damaged",
-                "{record} is damaged; the data that it describes is still on the disk",
-                record=record,
+                "cli_quarantine.record_damaged", t"{record} is damaged; the data that it describes is still on the disk"
             )
             + concat(" (", cause, ")"),
             err=True,
@@ -104,11 +102,7 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
     print_message(
         msg(
             "cli_quarantine.entry",
-            "entry {id}: {kind} {group}/{resource}",
-            id=entry.id,
-            kind=entry.origin.kind,
-            group=entry.origin.group,
-            resource=entry.origin.resource,
+            t"entry {entry.id}: {entry.origin.kind} {entry.origin.group}/{entry.origin.resource}",
         )
     )
     print_message(
@@ -119,7 +113,7 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
             reason=entry.origin.reason,
         )
     )
-    print_message(msg("cli_quarantine.original_path", "original path: {path}", path=entry.origin.path))
+    print_message(msg("cli_quarantine.original_path", t"original path: {entry.origin.path}"))
     print_message(
         msg(
             "cli_quarantine.location",
@@ -142,8 +136,7 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
         print_message(
             msg(
                 "cli_quarantine.hidden_by_mount",
-                "a mount hides this path; to read the files, run 'hasys data quarantine export {id} DIRECTORY'",
-                id=entry.id,
+                t"a mount hides this path; to read the files, run 'hasys data quarantine export {entry.id} DIRECTORY'",
             )
         )
     if files[:limit]:
@@ -167,7 +160,7 @@ def export(entry_id: str, target: Path, archive: bool, config: Path | None) -> N
     """Copy an entry to PATH, which must not exist, with owners and modes. The entry stays."""
     entry, target = open_quarantine_index(config).get(entry_id), target.absolute()
     export_entry(entry, target, as_archive=archive)
-    print_message(msg("cli_quarantine.exported", "entry {id} was copied to {target}", id=entry.id, target=target))
+    print_message(msg("cli_quarantine.exported", t"entry {entry.id} was copied to {target}"))
 
 
 @quarantine.command()
@@ -182,15 +175,12 @@ def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
             size = format_bytes(_entry_json(entry)["bytes"])
             question = msg(
                 "cli_quarantine.confirm_delete",
-                "Permanently delete entry {id} ({size} from {path})",
-                id=entry.id,
-                size=size,
-                path=entry.origin.path,
+                t"Permanently delete entry {entry.id} ({size} from {entry.origin.path})",
             )
             click.confirm(translate(question, err=True), abort=True, err=True)
         with expose_entry_data_path(entry) as data:
             index.delete(entry, data)
-        print_message(msg("cli_quarantine.deleted", "entry {id} was deleted", id=entry.id))
+        print_message(msg("cli_quarantine.deleted", t"entry {entry.id} was deleted"))
 
 
 @quarantine.command()
@@ -215,7 +205,7 @@ def resolve(group: str, keep: str | None, accept_loss: bool, yes: bool) -> None:
         raise click.UsageError(msg("cli_quarantine.accept_loss_usage", "--accept-loss requires --keep quarantined"))
     diverged = list_unresolved(run_with_client(lambda cluster: cluster.get("Group", group)).group.status)
     if not diverged:
-        text = msg("cli_quarantine.nothing_to_resolve", "no writes of {group} wait for a choice", group=group)
+        text = msg("cli_quarantine.nothing_to_resolve", t"no writes of {group} wait for a choice")
         if keep == "quarantined":  # The user expects other data to serve afterward.
             raise Refused(concat(text, "; ", _advise_put_back(group, "ID")))
         echo(text)

@@ -52,11 +52,7 @@ def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
         )
     if os.geteuid() != 0:
         raise Refused(
-            msg(
-                "cli_failover.override_needs_root",
-                "no majority ({cause}): only root can override the quorum",
-                cause=cause,
-            )
+            msg("cli_failover.override_needs_root", t"no majority ({cause}): only root can override the quorum")
         )
     if request.active:
         if (config := asyncio.run(load_guard_config(socket_path))) is not None:
@@ -67,7 +63,7 @@ def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
 
 def _warn_and_confirm(request: OverrideRequest, cause: str, config: NodeConfig | None) -> None:
     """Print the split-brain warning and ask for confirmation, unless ``--yes`` was given."""
-    warn(msg("cli_failover.no_majority", "no majority: {cause}", cause=cause))
+    warn(msg("cli_failover.no_majority", t"no majority: {cause}"))
     warn(_split_brain_warning(request, config))
     if request.confirmed:
         return
@@ -80,12 +76,7 @@ def _warn_and_confirm(request: OverrideRequest, cause: str, config: NodeConfig |
         )
     click.confirm(
         translate(
-            msg(
-                "cli_failover.confirm_override",
-                "Override the quorum and run {group} on {node}",
-                group=request.group,
-                node=request.node,
-            ),
+            msg("cli_failover.confirm_override", t"Override the quorum and run {request.group} on {request.node}"),
             err=True,
         ),
         abort=True,

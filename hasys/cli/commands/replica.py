@@ -47,15 +47,7 @@ def rebuild(group: str, node: str, resources: Sequence[str], yes: bool, timeout:
             source=plan.source,
         )
         click.confirm(translate(question, err=True), abort=True, err=True)
-    echo(
-        msg(
-            "cli_replica.started",
-            "rebuilding {names} on {node} from {source}",
-            names=names,
-            node=node,
-            source=plan.source,
-        )
-    )
+    echo(msg("cli_replica.started", t"rebuilding {names} on {node} from {plan.source}"))
 
     async def rebuild_with_progress(cluster: ClusterClient) -> None:
         async with reporting_progress(cluster, group, partial(echo, err=True)):
@@ -65,9 +57,7 @@ def rebuild(group: str, node: str, resources: Sequence[str], yes: bool, timeout:
     echo(
         msg(
             "cli_replica.rebuilt",
-            "the replica of {group} on {node} is rebuilt; 'hasys data quarantine list' on {node} shows its old data, "
-            "and 'hasys data restore {group} --quarantine ID' puts a whole database back",
-            group=group,
-            node=node,
+            t"the replica of {group} on {node} is rebuilt; 'hasys data quarantine list' on {node} shows its old data, "
+            t"and 'hasys data restore {group} --quarantine ID' puts a whole database back",
         )
     )

@@ -87,14 +87,7 @@ def verify(name: str, group: str, repair: bool, timeout: float | None) -> None:
     found = _select(run_with_client(lambda cluster: cluster.status()), name, group)
     if len({owner.name for owner, _ in found}) > 1:
         names = ", ".join(f"{owner.name}/{view.name}" for owner, view in found)
-        raise Refused(
-            msg(
-                "cli_directory.ambiguous",
-                "{name} exists in several groups; choose one of {names}",
-                name=name,
-                names=names,
-            )
-        )
+        raise Refused(msg("cli_directory.ambiguous", t"{name} exists in several groups; choose one of {names}"))
     failures = []
     directories = [view for _, view in found if view.kind == _DIRECTORY]
     for owner, view in found:

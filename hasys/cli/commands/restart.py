@@ -69,4 +69,4 @@ async def _preview(cluster: ClusterClient, name: str, wanted: str | None) -> tup
     if group.status.phase not in (Phase.RUNNING, Phase.DEGRADED):
         return only, ""
     names = ", ".join(plan_restart(name, resources.values(), only))
-    return only, msg("restart.effect", "{names} will restart, and clients will lose their connections.", names=names)
+    return only, msg("restart.effect", t"{names} will restart, and clients will lose their connections.")

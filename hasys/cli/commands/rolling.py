@@ -70,11 +70,7 @@ def rolling(
     """
     if action and (command or reboot is not None or dry_run or (skipped and action != "continue")):
         raise click.UsageError(
-            msg(
-                "cli_rolling.option_conflict",
-                "--{action} applies to an earlier run and takes no command",
-                action=action,
-            )
+            msg("cli_rolling.option_conflict", t"--{action} applies to an earlier run and takes no command")
         )
     if not (action or command or reboot):
         raise click.UsageError(
@@ -198,8 +194,7 @@ def _abort(file: PlanFile) -> None:
         echo(
             msg(
                 "cli_rolling.maybe_drained",
-                "if {node} is drained, run 'hasys maintenance off {node} --evacuate'",
-                node=plan.node,
+                t"if {plan.node} is drained, run 'hasys maintenance off {plan.node} --evacuate'",
             )
         )
 
@@ -214,7 +209,7 @@ def _print_status(file: PlanFile) -> None:
     for name in plan.done:
         echo(concat(name, ": ", msg("rolling.member_done", "done")))
     if plan.node:
-        echo(msg("cli_rolling.status_step", "{node}: at the step '{step}'", node=plan.node, step=plan.step))
+        echo(msg("cli_rolling.status_step", t"{plan.node}: at the step '{plan.step}'"))
     for name in plan.pending:
         echo(msg("cli_rolling.status_pending", "{node}: pending", node=name))
     if plan.is_finished:

@@ -230,9 +230,8 @@ def _takeover_warning(successor: str, config: NodeConfig, unreachable_seconds: f
     if successor:
         yield msg(
             "cli_site.switchover_pending",
-            "Nothing has changed since the site switchover to {successor} began. If {successor} is "
-            "serving, both sites will serve.",
-            successor=successor,
+            t"Nothing has changed since the site switchover to {successor} began. If {successor} is "
+            t"serving, both sites will serve.",
         )
         return
     # Replicas lag, so the loss begins before the last contact. Only the forecast of each group names a time.

@@ -58,7 +58,7 @@ def _choose_recovery_node(status: api.StatusResponse, site: str) -> api.NodeView
     if len({node.site for node in candidates}) != 1:
         sites = ", ".join(sorted({node.site or node.name for node in remote_nodes}))
         raise Refused(
-            msg("cli_checklist.choose_site", "specify the site that is to take over: {sites}", sites=sites)
+            msg("cli_checklist.choose_site", t"specify the site that is to take over: {sites}")
             if sites
             else msg(
                 "cli_checklist.single_site",

@@ -82,7 +82,7 @@ def _describe_plan(plan: SiteSwitchoverPlan, site: str) -> Iterator[str]:
         )
         names = ", ".join(destinations)
         if len(destinations) > 1:
-            names = msg("cli_site_move.one_of", "one of {names}", names=names)
+            names = msg("cli_site_move.one_of", t"one of {names}")
         if should_stay_stopped(group):
             yield msg("cli_site_move.group_stays_stopped", "  {group} is stopped and stays stopped", group=group.name)
         elif destinations:

@@ -91,7 +91,7 @@ async def _complete(status: api.StatusResponse, group: str) -> api.StatusRespons
     """Return ``status`` with what this machine observes. Raise ``NotFound`` if ``group`` is given and unknown."""
     await complete_status(status, group)
     if group and not any(g.name == group for g in status.groups):
-        raise NotFound(msg("cli_status.group_not_found", "Group/{group}: no such group", group=group))
+        raise NotFound(msg("cli_status.group_not_found", t"Group/{group}: no such group"))
     return status
 
 

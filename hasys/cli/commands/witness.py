@@ -77,12 +77,11 @@ def remove(name: str, force: bool, yes: bool) -> None:
     path = Registry().path_of(name)
     config = None if force else load(path)
     if config is None:
-        question = msg("cli_witness.confirm_stop", "Cluster {name} will count its witness as down. Continue", name=name)
+        question = msg("cli_witness.confirm_stop", t"Cluster {name} will count its witness as down. Continue")
     else:
         question = msg(
             "cli_witness.confirm_remove",
-            "The keys and data of cluster {name} on this machine will be deleted. Continue",
-            name=name,
+            t"The keys and data of cluster {name} on this machine will be deleted. Continue",
         )
     if not yes:
         click.confirm(translate(question, err=True), abort=True, err=True)
@@ -106,4 +105,4 @@ def restart(name: str) -> None:
     """Restart the store of one cluster of the shared witness, which reads its node.yaml again."""
     registry = Registry()
     registry.write_link(name, registry.path_of(name))
-    echo(msg("cli_witness.restarting", "the store of {name} is restarting; see 'hasys witness list'", name=name))
+    echo(msg("cli_witness.restarting", t"the store of {name} is restarting; see 'hasys witness list'"))

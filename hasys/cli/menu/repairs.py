@@ -67,8 +67,7 @@ def find_repairs(situation: Situation) -> list[Repair]:
     if situation.quarantined:
         label = msg(
             "menu.repair_quarantine",
-            "{node} has quarantined data: list it (to restore or delete it, see 'hasys help split-brain')",
-            node=situation.node,
+            t"{situation.node} has quarantined data: list it (to restore or delete it, see 'hasys help split-brain')",
         )
         repairs.append(Repair(label, ("data", "quarantine", "list")))
     return sorted(repairs, key=lambda repair: bool(repair.warning))
@@ -82,7 +81,7 @@ def _repairs_with_majority(status: api.StatusResponse) -> Iterator[Repair]:
             yield from _replica_repairs(group, states)
     for node, state in states.items():
         if state == "Drained":
-            label = msg("menu.repair_undrain", "{node} is drained: let it run groups again", node=node)
+            label = msg("menu.repair_undrain", t"{node} is drained: let it run groups again")
             yield Repair(label, ("maintenance", "off", "--evacuate", node))
 
 

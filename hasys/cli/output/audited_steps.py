@@ -40,16 +40,16 @@ DESCRIPTIONS: Mapping[NodeStep[..., Any], Callable[..., str]] = {
     postgresql_steps.restore_commit: lambda group, name, **_: msg(
         "step.database_restore", "restore the database {name}", name=f"{group}/{name}"
     ),
-    restore_steps.arm: lambda group, **_: msg("step.restore", "restore the data of {group}", group=group),
+    restore_steps.arm: lambda group, **_: msg("step.restore", t"restore the data of {group}"),
     restore_steps.restore_files: lambda group, paths, **_: msg(
         "step.restore_files", "restore files of {group}: {paths}", group=group, paths=shlex.join(paths)
     ),
-    backup_steps.back_up: lambda group: msg("step.backup", "back up the data of {group}", group=group),
-    backup_steps.check_repository: lambda group: msg("step.backup_check", "check the backups of {group}", group=group),
+    backup_steps.back_up: lambda group: msg("step.backup", t"back up the data of {group}"),
+    backup_steps.check_repository: lambda group: msg("step.backup_check", t"check the backups of {group}"),
     job_steps.start: lambda command, **_: msg("step.job_start", "start '{command}'", command=shlex.join(command)),
     job_steps.cancel: lambda **_: msg("step.job_cancel", "cancel the command that was started"),
     kit_steps.repair: lambda group, **_: msg(
-        "step.software_repair", "restore the settings and program files of {group}", group=group
+        "step.software_repair", t"restore the settings and program files of {group}"
     ),
     schedule_steps.repeat: lambda group, job, **_: msg(
         "step.job_repeat", "run the scheduled job {name} of {group}", name=job, group=group
@@ -64,9 +64,7 @@ DESCRIPTIONS: Mapping[NodeStep[..., Any], Callable[..., str]] = {
         "step.volume_resync", "resync the blocks of the volume {name} that differ", name=resource
     ),
     volume_steps.grow: lambda resource, **_: msg("step.volume_grow", "grow the volume {name}", name=resource),
-    volume_steps.unmake: lambda name, **_: msg(
-        "step.volume_remove", "remove the replica of the volume {name}", name=name
-    ),
+    volume_steps.unmake: lambda name, **_: msg("step.volume_remove", t"remove the replica of the volume {name}"),
 }
 """The function that describes each step. It takes the step's arguments by name."""
 

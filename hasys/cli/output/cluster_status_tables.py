@@ -138,9 +138,7 @@ def _cluster_summary(status: api.StatusResponse) -> SummaryLine:
     items = [Text.assemble((translate("cluster "), "dim"), (cluster.name, "bold"))]
     if cluster.quorum:
         items += [
-            _translated_text(
-                msg("status_view.leader", "leader {leader} (term {term})", leader=cluster.leader, term=cluster.term)
-            ),
+            _translated_text(msg("status_view.leader", t"leader {cluster.leader} (term {cluster.term})")),
             _translated_text("quorum", style="green"),
         ]
     else:
@@ -150,16 +148,16 @@ def _cluster_summary(status: api.StatusResponse) -> SummaryLine:
         _translated_text(
             msg("status_view.voters", "{count} voter{en_s}", count=cluster.voters, en_s="s" * (cluster.voters != 1))
         ),
-        _translated_text(msg("status_view.profile", "profile {profile}", profile=cluster.profile)),
+        _translated_text(msg("status_view.profile", t"profile {cluster.profile}")),
     ]
     if detection := format_detection(cluster):
         items += [_translated_text(detection)]
     if cluster.policy:
-        items += [_translated_text(msg("status_view.policy", "policy {policy}", policy=cluster.policy))]
+        items += [_translated_text(msg("status_view.policy", t"policy {cluster.policy}"))]
     if cluster.policy_change:
         items += [_translated_text(get_prose(cluster, "policy_change"), style="bold yellow")]
     if bound := format_failover_bound(cluster):
-        items += [_translated_text(msg("status_view.failover_bound", "failover within {bound}", bound=bound))]
+        items += [_translated_text(msg("status_view.failover_bound", t"failover within {bound}"))]
     return SummaryLine(items)
 
 
@@ -233,7 +231,7 @@ def format_no_quorum(cluster: api.ClusterView) -> str:
 
 def format_named_state(name: str, state: str) -> str:
     """Return a name followed by a state, such as ``web-app Failed``."""
-    return msg("status_view.named_state", "{name} {state}", name=name, state=state)
+    return msg("status_view.named_state", t"{name} {state}")
 
 
 def _translated_text(text: str, style: str = "") -> Text:
@@ -249,7 +247,7 @@ def _node_row(node: api.NodeView, *, has_leader: bool) -> list[str | Text]:
         lease, guard = Text("-", style="dim"), Text("-", style="dim")
     else:
         lease = (
-            _translated_text(msg("status_view.lease_epoch", "epoch {epoch}", epoch=node.lease.epoch), "green")
+            _translated_text(msg("status_view.lease_epoch", t"epoch {node.lease.epoch}"), "green")
             if node.lease.valid
             else _translated_text("none", "yellow")
         )
@@ -282,7 +280,7 @@ def displayed_failover_mode(group: api.GroupView) -> str:
 def format_maintenance(view: api.GroupView | api.NodeView) -> str:
     """Return a note that says who put a group or node in maintenance mode, or "" if nobody did."""
     cause = get_prose(view, "maintenance")
-    return msg("status_view.maintenance", "in maintenance mode, {cause}", cause=cause) if cause else ""
+    return msg("status_view.maintenance", t"in maintenance mode, {cause}") if cause else ""
 
 
 def _format_group_bound(group: api.GroupView) -> str:
@@ -349,7 +347,7 @@ def _farm_instance_row(instance: api.SeatView) -> list[Text]:
     return [
         Text(instance.node),
         styled_state(instance.phase),
-        _translated_text(msg("status_view.client_share", "clients: {percent} %", percent=instance.percent)),
+        _translated_text(msg("status_view.client_share", t"clients: {instance.percent} %")),
         Text("; ".join(map(translate, notes))),
     ]
 
@@ -389,15 +387,8 @@ def list_activity_notes(
 def _format_scheduled_operation(operation_type: str, node: str, time: str, operation: str) -> str:
     action = operation_name(operation_type)
     if node:
-        return msg(
-            "status_view.planned_to_node",
-            "{action} to {node} at {time}: {operation}",
-            action=action,
-            node=node,
-            time=time,
-            operation=operation,
-        )
-    return msg("status_view.planned", "{action} at {time}: {operation}", action=action, time=time, operation=operation)
+        return msg("status_view.planned_to_node", t"{action} to {node} at {time}: {operation}")
+    return msg("status_view.planned", t"{action} at {time}: {operation}")
 
 
 def list_redundancy_notes(group: api.GroupView, cause: str | None, lost: Collection[str] = ()) -> list[str]:

@@ -146,14 +146,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         _NAME,
         Column(
             "PERSON",
-            lambda o: (
-                o.spec.person
-                or msg(
-                    "object_table.directory_group",
-                    "everybody in {directory_group}",
-                    directory_group=o.spec.directory_group,
-                )
-            ),
+            lambda o: o.spec.person or msg("object_table.directory_group", t"everybody in {o.spec.directory_group}"),
         ),
         Column("ROLE", lambda o: pb.Access.Role.Name(o.spec.role)),
         Column("GROUPS", lambda o: _format_selector(o.spec)),

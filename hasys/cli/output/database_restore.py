@@ -19,7 +19,7 @@ def describe_restore(node: str, status: pb.PostgreSQLRestore) -> str:
     """Describe the state of the restore on one node."""
     label = status.backup
     if status.state == "Restoring":
-        return msg("database_restore.restoring", "Restore on {node}: copying backup {label}", node=node, label=label)
+        return msg("database_restore.restoring", t"Restore on {node}: copying backup {label}")
     if status.state == "Replaying":
         return msg(
             "database_restore.replaying",
@@ -31,13 +31,9 @@ def describe_restore(node: str, status: pb.PostgreSQLRestore) -> str:
     if status.state == "Prepared":
         return msg(
             "database_restore.prepared",
-            "Restore on {node}: backup {label} is recovered; repeat 'hasys postgresql restore', or add --cancel",
-            node=node,
-            label=label,
+            t"Restore on {node}: backup {label} is recovered; repeat 'hasys postgresql restore', or add --cancel",
         )
     return msg(
         "database_restore.committed",
-        "Restore on {node}: backup {label} replaces the database when the group starts there",
-        node=node,
-        label=label,
+        t"Restore on {node}: backup {label} replaces the database when the group starts there",
     )

@@ -52,13 +52,13 @@ def summarize_database(database: api.DatabaseView) -> list[str]:
     primary = next((replica for replica in database.replicas if replica.state == "Primary"), None)
     if primary is None:
         return []
-    facts = [msg("database_status.timeline", "timeline {timeline}", timeline=database.timeline)]
+    facts = [msg("database_status.timeline", t"timeline {database.timeline}")]
     if database.replication != "Synchronous":
         facts.append(database.replication)
     if lags := [f"{r.node} {_format_lag(r.lag)}" for r in database.replicas if r.HasField("lag")]:
         facts.append(msg("database_status.lag", "lag {lags}", lags=", ".join(lags)))
     if (state := primary.details.archiver.state) not in ("", "Off"):
-        facts.append(msg("database_status.archive_state", "archive {state}", state=state))
+        facts.append(msg("database_status.archive_state", t"archive {state}"))
     return facts
 
 
@@ -102,7 +102,7 @@ def _describe_replication(database: api.DatabaseView) -> Iterator[str]:
     else:
         state = msg("database_status.no_standby", "there is no synchronous standby now")
     mode = translate(database.replication)
-    yield msg("database_status.replication", "Replication: {mode}; {state}", mode=mode, state=state)
+    yield msg("database_status.replication", t"Replication: {mode}; {state}")
 
 
 def _describe_archive(database: api.DatabaseView) -> Iterator[str]:

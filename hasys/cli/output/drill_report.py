@@ -9,9 +9,7 @@ from hasys.v1 import objects_pb2 as pb
 
 def format_overdue_drill(group: str) -> str:
     return msg(
-        "drill_summary.group_overdue",
-        "the last drill is too old; run 'hasys doctor drill {group}' for details",
-        group=group,
+        "drill_summary.group_overdue", t"the last drill is too old; run 'hasys doctor drill {group}' for details"
     )
 
 

@@ -26,9 +26,9 @@ _KIND_NAMES = {
 def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str] = format_time) -> str:
     """Return a one-line summary of a group's failover or move."""
     route = (
-        msg("timeline_view.route_between", "from {previous} to {node}", previous=timeline.previous, node=timeline.node)
+        msg("timeline_view.route_between", t"from {timeline.previous} to {timeline.node}")
         if timeline.previous not in ("", timeline.node)
-        else msg("timeline_view.route_on", "on {node}", node=timeline.node)
+        else msg("timeline_view.route_on", t"on {timeline.node}")
     )
     outcome = (
         msg("timeline_view.not_finished", "not finished")

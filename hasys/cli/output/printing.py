@@ -61,7 +61,7 @@ def styled_state(state: str, *, english: bool = False) -> Text:
 def format_role_and_site(member: MemberView | NodeView) -> str:
     """Return a member's current role, followed by its site if it has one."""
     role = effective_role(member) if isinstance(member, MemberView) else member.role
-    return msg("status_view.role_at_site", "{role} at {site}", role=role, site=member.site) if member.site else role
+    return msg("status_view.role_at_site", t"{role} at {member.site}") if member.site else role
 
 
 def make_time_formatter(*, exact: bool = False) -> TimeFormatter:

@@ -37,26 +37,22 @@ def is_drill_refuted(group: api.GroupView) -> bool:
 def _format_result(group: str, result: mpb.Proof, time: str) -> str:
     node, cause = result.node, get_prose(result, "trouble")
     if result.outcome == ProofOutcome.FAILED:
-        return msg("proof.failed_on", "the proof on {node} failed: {cause}", node=node, cause=cause)
+        return msg("proof.failed_on", t"the proof on {node} failed: {cause}")
     if result.outcome == ProofOutcome.INCONCLUSIVE:
-        return msg("proof.inconclusive_on", "the proof on {node} is inconclusive: {cause}", node=node, cause=cause)
+        return msg("proof.inconclusive_on", t"the proof on {node} is inconclusive: {cause}")
     if not has_request(result):
         return concat(_format_start(result, time), "; ", advise_request(group))
     check = result.url or msg("proof.client_request", "a request by its client")
     if result.method == ProofMethod.DRILL:
-        return msg(
-            "proof.by_drill", "proven on {node} at {time} by a drill ({check})", node=node, time=time, check=check
-        )
-    return msg("proof.by_move", "proven on {node} at {time} by a move ({check})", node=node, time=time, check=check)
+        return msg("proof.by_drill", t"proven on {node} at {time} by a drill ({check})")
+    return msg("proof.by_move", t"proven on {node} at {time} by a move ({check})")
 
 
 def _format_start(result: mpb.Proof, time: str) -> str:
     if result.method == ProofMethod.DRILL:
         return msg(
-            "proof.started_in_drill", "started on {node} at {time} in a drill, but no request was tested",
-            node=result.node, time=time,
-        )  # fmt: skip
+            "proof.started_in_drill", t"started on {result.node} at {time} in a drill, but no request was tested"
+        )
     return msg(
-        "proof.started_after_move", "started on {node} at {time} after a move, but no request was tested",
-        node=result.node, time=time,
-    )  # fmt: skip
+        "proof.started_after_move", t"started on {result.node} at {time} after a move, but no request was tested"
+    )

@@ -88,7 +88,7 @@ def describe_start_from_replicas(group: Group, node: str, local: str, replicas: 
             "does not start: {cause}",
             cause=fault or msg("takeover_forecast.no_usable_replica", "no node at this site has a usable replica"),
         )
-    starts = STARTS_HERE if node == local else msg("takeover_forecast.starts_on", "starts on {node}", node=node)
+    starts = STARTS_HERE if node == local else msg("takeover_forecast.starts_on", t"starts on {node}")
     if node == local and replicas and all(replica.until for replica in replicas):
         oldest = min(replicas, key=lambda replica: replica.until)
         moment = datetime.fromtimestamp(oldest.until, UTC)
@@ -103,17 +103,13 @@ def describe_start_from_replicas(group: Group, node: str, local: str, replicas: 
     if is_in_sync(group, node) and not all(data.proves_sync for data in data_of(group)):
         return msg(
             "takeover_forecast.unknown_lag",
-            "{starts}; it loses the writes that had not reached its replicas, and hasys cannot tell how many",
-            starts=starts,
+            t"{starts}; it loses the writes that had not reached its replicas, and hasys cannot tell how many",
         )
     if is_in_sync(group, node):
-        return msg(
-            "takeover_forecast.was_in_sync", "{starts}; its replicas were in sync at the last contact", starts=starts
-        )
+        return msg("takeover_forecast.was_in_sync", t"{starts}; its replicas were in sync at the last contact")
     return msg(
         "takeover_forecast.unknown_loss",
-        "{starts}; its replicas were not in sync, and an unknown amount of data is lost",
-        starts=starts,
+        t"{starts}; its replicas were not in sync, and an unknown amount of data is lost",
     )
 
 
@@ -167,11 +163,7 @@ def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -
         cluster = find_cluster(cluster_name)
         if not is_consistent_replica(cluster, system):
             return LocalReplicaState(
-                fault=msg(
-                    "takeover_forecast.no_consistent_replica",
-                    "this node has no consistent replica of {name}",
-                    name=name,
-                )
+                fault=msg("takeover_forecast.no_consistent_replica", t"this node has no consistent replica of {name}")
             )
         return LocalReplicaState(asyncio.run(recovery_point(cluster)), primary)
     except HasysError, OSError:

@@ -75,9 +75,9 @@ def _describe_lost_nodes(status: api.StatusResponse, time_formatter: TimeFormatt
         return
     names = format_names(lost)
     if node := _find_cut_off_node(status):
-        yield msg("headline.cut_off", "{node} has a network fault, and cannot reach {names}.", node=node, names=names)
+        yield msg("headline.cut_off", t"{node} has a network fault, and cannot reach {names}.")
     elif any(group.typed_reason.kind == ReasonKind.PEER_ALIVE for group in status.groups):
-        yield msg("headline.peer_alive", "{names} is unreachable, but seems to be running.", names=names)
+        yield msg("headline.peer_alive", t"{names} is unreachable, but seems to be running.")
     elif any(map(is_down, status.groups)):
         # Silence does not prove that a machine is off, and a user who believes so may start its groups twice.
         yield msg(
@@ -120,7 +120,7 @@ def is_starting_alone(status: api.StatusResponse) -> bool:
 def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
     cluster, lost = status.cluster, list_lost_nodes(status)
     if node := _find_cut_off_node(status):
-        yield msg("headline.repair_network", "Repair the network of {node}.", node=node)
+        yield msg("headline.repair_network", t"Repair the network of {node}.")
     if failed := [group for group in status.groups if is_retried_locally(group, status)]:
         yield msg(
             "headline.fix_resource",
@@ -134,12 +134,11 @@ def _list_next_steps(status: api.StatusResponse) -> Iterator[str]:
     elif lost and not (node or is_takeover_under_way(status) or cluster.rival or cluster.heir or cluster.behind):
         names = format_names(lost)
         if cluster.policy and not cluster.quorum:  # The message of the lost node has the whole command.
-            yield msg("headline.reconnect", "Start or reconnect {names}.", names=names)
+            yield msg("headline.reconnect", t"Start or reconnect {names}.")
         else:
             yield msg(
                 "headline.repair",
-                "Start or reconnect {names}. For a machine that is beyond repair, see 'hasys node replace --help'.",
-                names=names,
+                t"Start or reconnect {names}. For a machine that is beyond repair, see 'hasys node replace --help'.",
             )
     for group in status.groups:
         if group.diverged_writes and cluster.quorum:

@@ -101,10 +101,10 @@ def _summarize_nodes(status: api.StatusResponse) -> SummaryLine:
     cluster, is_large = status.cluster, len(status.nodes) > _MAX_NODES
     items = [Text.assemble((translate("cluster "), "dim"), (cluster.name, "bold"))]
     if cluster.policy:
-        items.append(Text(translate(msg("status_view.policy", "policy {policy}", policy=cluster.policy))))
+        items.append(Text(translate(msg("status_view.policy", t"policy {cluster.policy}"))))
     if is_large:
         count = sum(node.state == "Ready" for node in status.nodes)
-        items.append(Text(translate(msg("overview.ready_count", "{count} Ready", count=count)), "green"))
+        items.append(Text(translate(msg("overview.ready_count", t"{count} Ready")), "green"))
     for node in (node for node in status.nodes if not (is_large and node.state == "Ready")):
         remarks = ", ".join(filter(None, (translate(node.role) if node.role == "Witness" else "", node.site)))
         state = Text(translate(_COMPETING), "bold red") if is_competing(node, status) else styled_state(node.state)
@@ -242,7 +242,7 @@ def _describe_part(name: str, state: str, node: str, message: str) -> str:
     if state == "Running":
         subject = name
     elif node:
-        subject = msg("overview.part_on_node", "{name} is {state} on {node}", name=name, state=state, node=node)
+        subject = msg("overview.part_on_node", t"{name} is {state} on {node}")
     else:
-        subject = msg("overview.part", "{name} is {state}", name=name, state=state)
+        subject = msg("overview.part", t"{name} is {state}")
     return concat(subject, ": ", message) if message else subject

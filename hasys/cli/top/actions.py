@@ -123,7 +123,7 @@ def _retry_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     )
     steps = [
         OperationChoice(
-            msg("top.choice_retry_one", "only {step}", step=step),
+            msg("top.choice_retry_one", t"only {step}"),
             pb.OperationSpec(type=_Type.Retry, group=name, step=step),
         )
         for step in failed

@@ -180,9 +180,7 @@ class TopApp(App[None]):
 
     def _headline(self) -> str:
         filtered = (
-            "  " + translate(msg("top.filter_active", "[filter: {filter_text}]", filter_text=self._filter_text))
-            if self._filter_text
-            else ""
+            "  " + translate(msg("top.filter_active", t"[filter: {self._filter_text}]")) if self._filter_text else ""
         )
         response_age = asyncio.get_running_loop().time() - self.feed.last_response_at
         headline = translate(format_headline(self.feed.snapshot, response_age)) + filtered

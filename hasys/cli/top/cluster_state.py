@@ -161,7 +161,7 @@ def _node_cells(node: api.NodeView, *, has_leader: bool) -> tuple[str, ...]:
     lease = (
         "-"
         if guard_unknown
-        else msg("status_view.lease_epoch", "epoch {epoch}", epoch=node.lease.epoch)
+        else msg("status_view.lease_epoch", t"epoch {node.lease.epoch}")
         if node.lease.valid
         else "none"
     )
@@ -222,8 +222,8 @@ def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:
         )
     if not cluster.quorum:
         return concat(cluster.name, ": ", format_no_quorum(cluster))
-    leader = msg("status_view.leader", "leader {leader} (term {term})", leader=cluster.leader, term=cluster.term)
-    policy = ("  " + msg("status_view.policy", "policy {policy}", policy=cluster.policy)) if cluster.policy else ""
+    leader = msg("status_view.leader", t"leader {cluster.leader} (term {cluster.term})")
+    policy = ("  " + msg("status_view.policy", t"policy {cluster.policy}")) if cluster.policy else ""
     return msg(
         "top.headline",
         "{cluster}  {leader}  quorum  {voters} voter{en_s}  profile {profile}{policy}",

@@ -39,7 +39,7 @@ def render_details(snapshot: ClusterSnapshot, subject: Subject) -> str:
 def _group_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
     view = snapshot.group(name)
     if view is None:
-        yield msg("top.group_gone", "group {name} no longer exists", name=name)
+        yield msg("top.group_gone", t"group {name} no longer exists")
         return
     stored = next((o.group for r, o in snapshot.objects.items() if (r.kind, r.name) == ("Group", name)), pb.Group())
     bound = (
@@ -58,13 +58,7 @@ def _group_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
             epoch=view.epoch,
         )
         if view.active
-        else msg(
-            "top.group_state_no_node",
-            "group {name}: {phase} on no node (epoch {epoch})",
-            name=name,
-            phase=view.phase,
-            epoch=view.epoch,
-        )
+        else msg("top.group_state_no_node", t"group {name}: {view.phase} on no node (epoch {view.epoch})")
     )
     not_redundant = concat(
         msg("top.not_redundant", "NOT redundant"), ": " if view.alone else "", get_prose(view, "alone")
@@ -144,7 +138,7 @@ def _step_cells(name: str, steps: dict[str, Resource], views: dict[str, api.Reso
     message = get_prose(view, "message") or get_prose(status, "message")
     state, node = resource_state_and_node(step)
     state, node = view.state or state or "Stopped", view.node or node
-    restarts = msg("top.restart_count", " (restarted {restarts}x)", restarts=status.restarts) if status.restarts else ""
+    restarts = msg("top.restart_count", t" (restarted {status.restarts}x)") if status.restarts else ""
     message += restarts
     return (
         f"  {kind_name(step)}/{name}",
@@ -164,9 +158,9 @@ def _step_output_tail_lines(text: str) -> Iterator[str]:
 def _node_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
     view = snapshot.node(name)
     if view is None:
-        yield msg("top.node_gone", "node {name} no longer exists", name=name)
+        yield msg("top.node_gone", t"node {name} no longer exists")
         return
-    lease = msg("top.lease_valid", "valid, epoch {epoch}", epoch=view.lease.epoch) if view.lease.valid else "none"
+    lease = msg("top.lease_valid", t"valid, epoch {view.lease.epoch}") if view.lease.valid else "none"
     guard = (
         msg("top.guard_armed", "armed, watchdog {watchdog}", watchdog=view.guard.watchdog or "none")
         if view.guard.armed
@@ -209,13 +203,7 @@ def _node_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
 
 def _metric_lines(view: api.NodeView) -> Iterator[str]:
     metrics, host = view.figures, view.figures.host
-    yield msg(
-        "top.node_load",
-        "cpu {cpu:.0f}%, memory {memory:.0f}%, {processes} processes",
-        cpu=metrics.cpu,
-        memory=metrics.memory,
-        processes=metrics.processes,
-    )
+    yield msg("top.node_load", t"cpu {metrics.cpu:.0f}%, memory {metrics.memory:.0f}%, {metrics.processes} processes")
     if host.os:
         yield msg(
             "top.node_host",

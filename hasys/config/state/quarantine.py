@@ -193,8 +193,7 @@ class Quarantine:
         raise NotFound(
             msg(
                 "quarantine_store.entry_not_found",
-                "this node has no quarantine entry {entry_id}; 'hasys data quarantine list' shows its entries",
-                entry_id=entry_id,
+                t"this node has no quarantine entry {entry_id}; 'hasys data quarantine list' shows its entries",
             )
         )
 

@@ -161,14 +161,7 @@ def read_or_refuse[T](path: Path, parse: Callable[[bytes], T], if_removed: IfRem
 
 def refusal(path: Path, error: Damaged) -> Refused:
     """Return the error for a record that is beyond repair, if hasys can continue without it."""
-    return Refused(
-        msg(
-            "record.beyond_repair",
-            "cannot read {path} ({error}); remove it and run the command again",
-            path=path,
-            error=error,
-        )
-    )
+    return Refused(msg("record.beyond_repair", t"cannot read {path} ({error}); remove it and run the command again"))
 
 
 def _read_bytes(path: Path) -> bytes | None:

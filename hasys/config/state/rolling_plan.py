@@ -59,9 +59,7 @@ class PlanFile:
         try:
             return records.read(self.path, dataclass_json.parser(RollingPlan), records.IfRemoved.ACCEPT)
         except records.Damaged as error:
-            raise Refused(
-                msg("cli_rolling.damaged", "{path} is damaged ({error}); delete it", path=self.path, error=error)
-            ) from None
+            raise Refused(msg("cli_rolling.damaged", t"{self.path} is damaged ({error}); delete it")) from None
 
     def load_unfinished(self) -> RollingPlan:
         if (plan := self.load()) is None or plan.is_finished:

@@ -72,9 +72,8 @@ def disk_full_error(path: str) -> Refused:
     return Refused(
         msg(
             "directory_clone.disk_full",
-            "the file system of {path} is running out of space or inodes, so its clone was given up; free some space "
-            "or enlarge it",
-            path=path,
+            t"the file system of {path} is running out of space or inodes, so its clone was given up; free some space "
+            t"or enlarge it",
         )
     )
 

@@ -68,7 +68,7 @@ class GroupCloner:
         for copier in self._copiers:
             if RESTORE_MARKER in os.listxattr(copier.workspace.files):
                 path = copier.workspace.path
-                raise Refused(msg("directory_clone.restoring", "a restore of {path} is unfinished", path=path))
+                raise Refused(msg("directory_clone.restoring", t"a restore of {path} is unfinished"))
         return result
 
     def check_wanted(self) -> None:
@@ -96,9 +96,7 @@ class GroupCloner:
                     raise Refused(
                         msg(
                             "directory_clone.not_loaded",
-                            "{path} is not replicated yet; stop group {group}, then start it",
-                            path=path,
-                            group=group,
+                            t"{path} is not replicated yet; stop group {group}, then start it",
                         )
                     )
                 # A drill sees this node's excluded files, as the service would after a failover.

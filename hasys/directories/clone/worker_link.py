@@ -38,8 +38,7 @@ class DirectLink:
             raise Refused(
                 msg(
                     "directory_clone.worker_gone",
-                    "the replica of {group} stopped or changed its role while it was being cloned",
-                    group=self._group,
+                    t"the replica of {self._group} stopped or changed its role while it was being cloned",
                 )
             )
         with open(descriptors[0], "rb") as file:

@@ -202,7 +202,7 @@ class AsyncReceiver:
             self._abandon_batch(self.apply_error)
 
     def _abandon_batch(self, error: str) -> None:
-        reason = msg("directory_replica.batch_failed", "cannot apply the batch: {error}", error=error)
+        reason = msg("directory_replica.batch_failed", t"cannot apply the batch: {error}")
         self._spool.clear(partial(self._on_failed, reason))
 
     def _on_applied(self, error: str) -> None:

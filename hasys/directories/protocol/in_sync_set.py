@@ -88,8 +88,7 @@ class InSyncSet:
             raise Refused(
                 msg(
                     "directory_replica.inconsistent",
-                    "the replica on {node} is inconsistent because its resync was interrupted",
-                    node=self._replica.node,
+                    t"the replica on {self._replica.node} is inconsistent because its resync was interrupted",
                 )
             )
         return metadata.newest_in_sync_set(record)

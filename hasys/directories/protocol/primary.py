@@ -273,12 +273,10 @@ class Primary:
             )
         latest, needed = self.checkpoints.latest.name, [peer.node for peer in self.pending.needed]
         if not self.pending and not self.checkpoints.is_durable_on(self.replica.node, latest):
-            return msg("directory_stop.local_disk", "waiting for the disk of {node}", node=self.replica.node)
+            return msg("directory_stop.local_disk", t"waiting for the disk of {self.replica.node}")
         behind = [node for node in needed if self.pending or not self.checkpoints.is_durable_on(node, latest)]
         names = ", ".join(sorted(behind)) or self._handover_node
-        return names and msg(
-            "directory_stop.replica_disk", "waiting for {names} to confirm the last changes", names=names
-        )
+        return names and msg("directory_stop.replica_disk", t"waiting for {names} to confirm the last changes")
 
     def on_disk_progress(self, now: float) -> None:
         """Record that the local disk is busy and completes requests, which restarts the disk timeout."""

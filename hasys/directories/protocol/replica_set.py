@@ -229,12 +229,7 @@ class ReplicaSet:
         """Report that a replica is out of sync, and disconnect it."""
         self._drop_reasons[peer.node] = reason
         self.verifications.on_dropped(peer.node)
-        text = msg(
-            "directory_replica.out_of_sync",
-            "the replica on {node} is out of sync: {reason}",
-            node=peer.node,
-            reason=reason,
-        )
+        text = msg("directory_replica.out_of_sync", t"the replica on {peer.node} is out of sync: {reason}")
         self._on_event(ReplicaEvent(text, peer.node, DIFFERENT))
         self.disconnect(peer, reason)
 
@@ -571,9 +566,7 @@ class ReplicaSet:
                 if peer.join is not None:
                     peer.join.close()
                 peer.state, peer.join = PeerState.IN_SYNC, None
-                self._on_event(
-                    ReplicaEvent(msg("directory_replica.in_sync", "the replica on {node} is in sync", node=peer.node))
-                )
+                self._on_event(ReplicaEvent(msg("directory_replica.in_sync", t"the replica on {peer.node} is in sync")))
         self.update_required_replicas()
 
     def update_required_replicas(self) -> None:

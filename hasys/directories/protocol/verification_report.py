@@ -9,11 +9,7 @@ MISMATCH_REASON = "verification found differences"
 
 def describe_identical(node: str) -> str:
     """Say that the replica on ``node`` equals the primary's."""
-    return msg(
-        "directory_replica.verified",
-        "the replica on {node} was compared: it is the same",
-        node=node,
-    )
+    return msg("directory_replica.verified", t"the replica on {node} was compared: it is the same")
 
 
 def describe_mismatches(verifier: Verifier, primary: str, node: str) -> str:

@@ -80,11 +80,9 @@ def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequ
                 source = f"{path}{m.root.rstrip('/').removeprefix(location.root)}"
                 return msg(
                     "directory_bypass.bind_mount",
-                    "{source} is also mounted at {point}, where writes would not be replicated; unmount "
-                    "it, remove it from /etc/fstab, and let the group mount it after the directory has "
-                    "started",
-                    source=source,
-                    point=m.point,
+                    t"{source} is also mounted at {m.point}, where writes would not be replicated; unmount "
+                    t"it, remove it from /etc/fstab, and let the group mount it after the directory has "
+                    t"started",
                 )
     return ""
 

@@ -306,9 +306,7 @@ class OpenReplica:
             (self._own_path("compared"), self.verification_file.is_damaged),
         ):
             if is_damaged:
-                self._on_damage(
-                    msg("directory_replica.damage_rewritten", "{path} was damaged, and is written again", path=path)
-                )
+                self._on_damage(msg("directory_replica.damage_rewritten", t"{path} was damaged, and is written again"))
         self.verification_file.store(self.verification_file.state)  # This writes only a damaged file.
 
     def confirmed_serials(self) -> Serials:

@@ -49,14 +49,7 @@ def remove_metadata(
 
 
 def not_released_error(name: str, node: str) -> Refused:
-    return Refused(
-        msg(
-            "unprotect.not_released_on",
-            "the agent has not released {name}; see 'hasys node logs {node}'",
-            name=name,
-            node=node,
-        )
-    )
+    return Refused(msg("unprotect.not_released_on", t"the agent has not released {name}; see 'hasys node logs {node}'"))
 
 
 def _move_quarantined_files(metadata_dir: Path, group: str, quarantine: Quarantine) -> None:

@@ -85,15 +85,13 @@ class Finding:
         if self.is_mount:
             return msg(
                 "directory_replica.mounted_offline",
-                "the disk of {path} was mounted or checked without hasys, so any file may have changed",
-                path=self.path,
+                t"the disk of {self.path} was mounted or checked without hasys, so any file may have changed",
             )
         return (
-            msg("directory_replica.changed_offline", "{path} changed while hasys did not protect it", path=self.path)
+            msg("directory_replica.changed_offline", t"{self.path} changed while hasys did not protect it")
             if self.certain
             else msg(
                 "directory_replica.maybe_changed_offline",
-                "{path} may have changed while hasys did not protect it",
-                path=self.path,
+                t"{self.path} may have changed while hasys did not protect it",
             )
         )

@@ -193,8 +193,7 @@ def check_replicable(path: str, own_paths: Iterable[str] = (), *, ignore_own_mou
         raise Refused(
             msg(
                 "directory_replica.not_a_directory",
-                "{path} is not a directory; specify the directory itself, not a symbolic link",
-                path=path,
+                t"{path} is not a directory; specify the directory itself, not a symbolic link",
             )
         )
     _check_real_location(path, own_paths)
@@ -238,10 +237,8 @@ def _check_subvolumes(path: str) -> None:
         raise Refused(
             msg(
                 "directory_replica.nested_subvolume",
-                "{subvolume} is a Btrfs subvolume, which cannot be replicated with {path}; move it elsewhere, or "
-                "replace it with a copy in an ordinary directory",
-                subvolume=subvolume,
-                path=path,
+                t"{subvolume} is a Btrfs subvolume, which cannot be replicated with {path}; move it elsewhere, or "
+                t"replace it with a copy in an ordinary directory",
             )
         )
 
@@ -265,10 +262,8 @@ def _check_real_location(path: str, own_paths: Iterable[str]) -> None:
             raise Refused(
                 msg(
                     "directory_replica.contains_hasys",
-                    "{path} cannot be replicated, because hasys keeps its own files in {own_path}; specify another "
-                    "directory",
-                    path=path,
-                    own_path=own_path,
+                    t"{path} cannot be replicated, because hasys keeps its own files in {own_path}; specify another "
+                    t"directory",
                 )
             )
 

@@ -95,7 +95,6 @@ class WholeCopy:
         self._on_failed(
             msg(
                 "quarantine_restore.no_whole_copy",
-                "the quarantine keeps only the differing files, which cannot be put back as a whole: {error}",
-                error=error,
+                t"the quarantine keeps only the differing files, which cannot be put back as a whole: {error}",
             )
         )

@@ -355,11 +355,7 @@ class PrimaryRole:
                         duration=format_seconds(round(now - status.until)),
                     )
                     if status.until
-                    else msg(
-                        "directory_replica.never_consistent",
-                        "the replica on {node} has no consistent state yet",
-                        node=node,
-                    )
+                    else msg("directory_replica.never_consistent", t"the replica on {node} has no consistent state yet")
                 )
                 detail = concat(": ", status.why) if status.why else ""
                 self._agent.send(Event("CopyOutdated", lag + detail, node))
@@ -518,9 +514,7 @@ def _unmount(paths: list[str]) -> str:
         except OSError as e:
             if e.errno == errno.EBUSY:
                 return msg(
-                    "directory_worker.unmount_busy",
-                    "{path} is in use; stop the programs that have files open there",
-                    path=path,
+                    "directory_worker.unmount_busy", t"{path} is in use; stop the programs that have files open there"
                 )
             return f"{path}: {e.strerror}"
     return ""

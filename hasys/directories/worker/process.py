@@ -177,7 +177,7 @@ class Worker:
         if self._agent.wait_and_check_unresponsive(seconds):
             self._agent.send(
                 control_protocol.Event(
-                    "GoesOn", msg("directory_freeze.timed_out", "cloning took more than {seconds:g} s", seconds=seconds)
+                    "GoesOn", msg("directory_freeze.timed_out", t"cloning took more than {seconds:g} s")
                 )
             )
         else:
@@ -602,9 +602,7 @@ class Worker:
     def _on_incarnation_ended(self, reason: str) -> None:
         """Exit because the incarnation has ended. The next worker starts a new one."""
         if self._primary is None:
-            self._exit(
-                1, msg("directory_replica.failed", "the replica on this node has failed: {reason}", reason=reason)
-            )
+            self._exit(1, msg("directory_replica.failed", t"the replica on this node has failed: {reason}"))
 
     # ------------------------------------------------------------ connections from a primary
     def _on_connection_handoff(self) -> None:
@@ -666,7 +664,7 @@ class Worker:
         if receiver.async_receiver is not None and receiver.async_receiver.is_applying:
             self._deferred_start = request
             return
-        receiver.stop(msg("directory_replica.primary_replaced", "{node} is now the primary", node=opened.replica.node))
+        receiver.stop(msg("directory_replica.primary_replaced", t"{opened.replica.node} is now the primary"))
         if self._exiting:  # The receiver's last change has failed the replica.
             return
         self._whole_copy.cancel()

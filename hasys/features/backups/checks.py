@@ -36,7 +36,7 @@ def check_backups(config: NodeConfig) -> Iterator[Finding]:
 
 
 def check_repository(config_file: Path, group: str, spec: pb.GroupBackup) -> Finding:
-    title = msg("doctor.check_backups", "backups of {group}", group=group)
+    title = msg("doctor.check_backups", t"backups of {group}")
     directory = backup_secrets.secrets_directory(config_file, spec.secrets)
     try:
         anyio.run(Repository(spec.repository, directory).read_id)
@@ -64,7 +64,7 @@ def check_repository(config_file: Path, group: str, spec: pb.GroupBackup) -> Fin
             "--manual backup'",
         )
     if needs_append_only:
-        fix = msg("doctor.set_append_only", "run 'hasys data backup {group} --append-only'", group=group)
+        fix = msg("doctor.set_append_only", t"run 'hasys data backup {group} --append-only'")
     return Finding(WARN if fix else GOOD, title, concat(spec.repository, ": ", detail), fix)
 
 

@@ -120,8 +120,7 @@ def drill(
 def _describe_wait(seconds: float) -> str:
     return msg(
         "cli_drill.still_running",
-        "the drill has been running for {seconds:.0f} s; it has a low priority, and takes longer on a busy node",
-        seconds=seconds,
+        t"the drill has been running for {seconds:.0f} s; it has a low priority, and takes longer on a busy node",
     )
 
 
@@ -154,8 +153,7 @@ def _run_client(group: str, command: Sequence[str], node: str) -> int:
         raise click.UsageError(
             msg(
                 "cli_drill.exec_usage",
-                "on the node of the sandbox, run 'hasys doctor drill {group} --exec -- COMMAND'",
-                group=group,
+                t"on the node of the sandbox, run 'hasys doctor drill {group} --exec -- COMMAND'",
             )
         )
     config, problem = None, describe_no_sandbox(group)
@@ -170,7 +168,7 @@ def _run_client(group: str, command: Sequence[str], node: str) -> int:
         problem = str(e)
     node = sandbox_node(run_with_client(lambda cluster: cluster.get("Group", group)).group)
     if node and (config is None or node != config.name):
-        problem = msg("cli_drill.other_node", "run this command as root on {node}, which has the sandbox", node=node)
+        problem = msg("cli_drill.other_node", t"run this command as root on {node}, which has the sandbox")
     raise Refused(problem)
 
 

@@ -74,18 +74,11 @@ async def _request_report(
         cause = error.reason
         if not error.has_ended:
             raise Refused(
-                msg(
-                    "drill_workflow.inconclusive",
-                    "the drill of {names} is inconclusive: {cause}",
-                    names=names,
-                    cause=cause,
-                )
+                msg("drill_workflow.inconclusive", t"the drill of {names} is inconclusive: {cause}")
             ) from None
     report = get_report((await cluster.get("Group", groups[0])).group.status)
     if report.began == get_report(group.status).began:  # There is no new report, so the drill never started.
-        raise Refused(
-            msg("drill_workflow.not_started", "the drill of {names} did not start: {cause}", names=names, cause=cause)
-        )
+        raise Refused(msg("drill_workflow.not_started", t"the drill of {names} did not start: {cause}"))
     return report
 
 

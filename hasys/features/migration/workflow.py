@@ -83,12 +83,12 @@ async def wait_until_final(
 
 def _describe_phase(phase: AdoptionPhase, product: str) -> str:
     return {
-        AdoptionPhase.PAUSING: msg("adoption.phase_pausing", "pausing {product}", product=product),
+        AdoptionPhase.PAUSING: msg("adoption.phase_pausing", t"pausing {product}"),
         AdoptionPhase.TAKING_OVER: msg("adoption.phase_taking_over", "taking over the running resources"),
-        AdoptionPhase.STOPPING: msg("adoption.phase_stopping", "stopping {product}", product=product),
-        AdoptionPhase.STARTING: msg("adoption.phase_starting", "starting {product}, paused", product=product),
+        AdoptionPhase.STOPPING: msg("adoption.phase_stopping", t"stopping {product}"),
+        AdoptionPhase.STARTING: msg("adoption.phase_starting", t"starting {product}, paused"),
         AdoptionPhase.DETACHING: msg("adoption.phase_detaching", "releasing the running resources"),
-        AdoptionPhase.RESUMING: msg("adoption.phase_resuming", "resuming {product}", product=product),
+        AdoptionPhase.RESUMING: msg("adoption.phase_resuming", t"resuming {product}"),
     }[phase]
 
 

@@ -74,9 +74,7 @@ class BucketController:
         holder = self._deps.holder
         holder.epochs.check(group, epoch)
         if not self.manages_group(group):
-            raise Refused(
-                msg("farm_filter.no_plan", "group {group} has no plan with a shared address on this node", group=group)
-            )
+            raise Refused(msg("farm_filter.no_plan", t"group {group} has no plan with a shared address on this node"))
         if ready != self._instances.is_ready(group):
             holder.schedule.expedite(self._deps.clock())
         closing = self._instances.set_ready(group, ready=ready)

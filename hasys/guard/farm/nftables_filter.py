@@ -45,9 +45,7 @@ class NftFarmFilter:
 
     def set_buckets(self, group: str, owned: int, exclusive: int) -> None:
         if group not in (self._shared or ()):
-            raise FilterError(
-                msg("farm_filter.no_shared_address", "farm: {group} has no shared address here", group=group)
-            )
+            raise FilterError(msg("farm_filter.no_shared_address", t"farm: {group} has no shared address here"))
         if sets := self._sets.get(group):  # otherwise a load balancer distributes the clients
             _translate_errors(lambda: self._update_bucket_sets(sets, self._open[group], (owned, exclusive)))
             self._open[group] = owned, exclusive

@@ -160,7 +160,7 @@ class LinuxDiskOperations:
 
     def _describe_holder_process(self, process: HolderProcess) -> str:
         return (
-            msg("disk_holder.process_hung", "{process} is hung in the kernel", process=process)
+            msg("disk_holder.process_hung", t"{process} is hung in the kernel")
             if process in self._killed and process_holders.is_hung_after_kill(process.pid)
             else str(process)
         )

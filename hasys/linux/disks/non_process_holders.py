@@ -43,17 +43,17 @@ def describe_swap_files(number: str, points: Collection[str]) -> Iterator[str]:
     """Describe the swap space on the disk. Writes to a swap file bypass its file system."""
     for path in _first_column(SWAPS):
         if number and _device_number(path) == number:
-            yield msg("disk_holder.swap_device", "the disk is in use as swap: swapoff {path}", path=path)
+            yield msg("disk_holder.swap_device", t"the disk is in use as swap: swapoff {path}")
         file = stat_link(path) if _is_below_any(path, points) else None
         if file is not None and (not number or file.device == number):
-            yield msg("disk_holder.swap_file", "{path} is in use as swap: swapoff {path}", path=path)
+            yield msg("disk_holder.swap_file", t"{path} is in use as swap: swapoff {path}")
 
 
 def describe_nfs_exports(points: Collection[str]) -> Iterator[str]:
     """Describe each directory on the disk that the kernel's NFS server exports."""
     for path in _first_column(EXPORTS):
         if not path.startswith("#") and _is_below_any(path, points):
-            yield msg("disk_holder.nfs_export", "{path} is exported by NFS: exportfs -u, then exportfs -f", path=path)
+            yield msg("disk_holder.nfs_export", t"{path} is exported by NFS: exportfs -u, then exportfs -f")
 
 
 def describe_stacked_devices(number: str) -> Iterator[str]:

@@ -54,7 +54,7 @@ class HolderProcess:
     name: str
 
     def __str__(self) -> str:
-        return msg("disk_holder.process", "process {pid} ({name})", pid=self.pid, name=self.name)
+        return msg("disk_holder.process", t"process {self.pid} ({self.name})")
 
 
 @value_class

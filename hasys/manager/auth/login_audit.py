@@ -51,7 +51,7 @@ class LoginAudit:
 
     async def _record_failure(self, name: str, reason: str, address: str) -> None:
         reason = escape_to_one_line(reason[:_MAX_REASON_LENGTH])
-        action = msg("audit.login_failed", "failed to log in: {reason}", reason=reason)
+        action = msg("audit.login_failed", t"failed to log in: {reason}")
         log.warning("%s from %s %s", name, address, action)
         if (hour := self._accounts.now() // 3600) != self._hour:
             self._hour, self._failures = hour, Counter()

@@ -52,10 +52,7 @@ def send_test(contact: pb.Contact) -> None:
     except SendError as error:
         server = format_endpoint(mail.server, mail.port or DEFAULT_PORTS[mail.security])
         text = msg(
-            "alert_setup.test_failed",
-            "nothing was changed, because the test message through {server} failed: {error}",
-            server=server,
-            error=error,
+            "alert_setup.test_failed", t"nothing was changed, because the test message through {server} failed: {error}"
         )
         if mail.security == "starttls" and not mail.user:
             text += "; " + msg("alert_setup.plain_relay", "for a relay without encryption, add --smtp-security none")
@@ -78,7 +75,7 @@ def _parse_server(text: str) -> tuple[str, int]:
 def _read_password(user: str) -> str:
     if not sys.stdin.isatty():
         return sys.stdin.readline().rstrip("\r\n")
-    question = msg("alert_setup.ask_password", "Password of {user} at the mail server", user=user)
+    question = msg("alert_setup.ask_password", t"Password of {user} at the mail server")
     return str(click.prompt(translate(question), hide_input=True))
 
 

@@ -114,13 +114,7 @@ class AlertSetup:
             if node in reachable:
                 _call_node(node, notifier_steps.remove())
             else:
-                warn(
-                    msg(
-                        "alert_setup.remove_by_hand",
-                        "on {node}, run: hasys manager notifier install --remove",
-                        node=node,
-                    )
-                )
+                warn(msg("alert_setup.remove_by_hand", t"on {node}, run: hasys manager notifier install --remove"))
             self._revoke_notifier(node)
         self._warn_without_notifier()
 
@@ -138,18 +132,14 @@ class AlertSetup:
             except (CallError, Unavailable) as error:
                 problem = msg(
                     "alert_setup.inheritance_failed",
-                    "cannot take over the contacts of the notifier on {node}: {error}; correct that, or name new "
-                    "contacts with --mail and --smtp",
-                    node=node,
-                    error=error,
+                    t"cannot take over the contacts of the notifier on {node}: {error}; correct that, or name new "
+                    t"contacts with --mail and --smtp",
                 )
                 if is_required:
                     raise Refused(problem) from None
                 warn(problem)
                 continue
-            print_message(
-                msg("alert_setup.inherited", "took over the contacts and rules of the notifier on {node}", node=node)
-            )
+            print_message(msg("alert_setup.inherited", t"took over the contacts and rules of the notifier on {node}"))
             if node == self._local.name:  # It would send every alert a second time.
                 _call_node(node, notifier_steps.remove())
                 run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", notifier_name(self._local.name))))
@@ -238,7 +228,7 @@ class AlertSetup:
         """Have the manager send its test messages, and return a line for each failure."""
         node, tests = self._local.name, self._call(pb.AlertSetupRequest(test=True)).tests
         if any(test.sent for test in tests.values()):
-            print_message(msg("alert_setup.test_sent", "sent a test message from {node}", node=node))
+            print_message(msg("alert_setup.test_sent", t"sent a test message from {node}"))
         return [
             concat(f"\n{node}: {name}: ", get_prose(test, "answer")) for name, test in tests.items() if not test.sent
         ]
@@ -251,10 +241,10 @@ class AlertSetup:
             files = {file.name: file.read_text("utf-8") for file in directory.iterdir()}
         files[notifier_steps.TOKEN_ENTRY] = self._call(pb.AlertSetupRequest(invite=node, url=self._url)).token
         _call_node(node, notifier_steps.install(Envelope(key, envelopes.seal(key, files))))
-        print_message(msg("alert_setup.notifier_started", "started the fallback notifier on {node}", node=node))
+        print_message(msg("alert_setup.notifier_started", t"started the fallback notifier on {node}"))
         if has_contacts:
             _call_node(node, notifier_steps.send_tests())
-            print_message(msg("alert_setup.test_sent", "sent a test message from {node}", node=node))
+            print_message(msg("alert_setup.test_sent", t"sent a test message from {node}"))
 
     @cached_property
     def _url(self) -> str:

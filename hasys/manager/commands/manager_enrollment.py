@@ -96,8 +96,7 @@ def invite(
         raise ConfigRefused(
             msg(
                 "cli_manager.invalid_name",
-                "{name!r} is not a valid DNS label; use at most 63 characters from a-z, 0-9 and '-'",
-                name=name,
+                t"{name!r} is not a valid DNS label; use at most 63 characters from a-z, 0-9 and '-'",
             )
         )
     rights = confirm_rights(ceiling, grant, yes)
@@ -138,8 +137,7 @@ def enroll_in_directory(
         raise ConfigRefused(
             msg(
                 "enrollment.directory_exists",
-                "{directory} already exists and will not be overwritten: choose another directory",
-                directory=directory,
+                t"{directory} already exists and will not be overwritten: choose another directory",
             )
         )
     issued = authority.issue_manager_certificate(name)
@@ -209,7 +207,7 @@ def change_ceiling(name: str, ceiling: str, grant: bool, yes: bool) -> None:
     # The version keeps a concurrent revocation or invitation from being undone.
     changed.manager.metadata.CopyFrom(stored.manager.metadata)
     run_with_client(lambda cluster: cluster.apply([changed, *([administrators_access(name)] if grant else [])]))
-    echo(msg("cli_manager.ceiling_changed", "web manager {name} has the ceiling {ceiling}", name=name, ceiling=ceiling))
+    echo(msg("cli_manager.ceiling_changed", t"web manager {name} has the ceiling {ceiling}"))
     if grant:
         _report_grant(name, CEILINGS[ceiling])
 
@@ -226,9 +224,7 @@ def _report_grant(name: str, ceiling: Role) -> None:
 
 
 def _not_enrolled(name: str) -> NotFound:
-    return NotFound(
-        msg("cli_manager.not_enrolled", "web manager {name!r} is not enrolled; see 'hasys manager list'", name=name)
-    )
+    return NotFound(msg("cli_manager.not_enrolled", t"web manager {name!r} is not enrolled; see 'hasys manager list'"))
 
 
 @click.command("list", short_help="List the enrolled web managers.")
@@ -265,7 +261,7 @@ def revoke(name: str) -> None:
     run_with_client(lambda cluster: _revoke_grants(cluster, name))
     if directory := next(current_cluster_dir().glob(f"{name}{MANAGER_SUFFIX}"), None):
         shutil.rmtree(directory, ignore_errors=True)
-    echo(msg("cli_manager.revoked", "revoked the access of web manager {name}", name=name))
+    echo(msg("cli_manager.revoked", t"revoked the access of web manager {name}"))
 
 
 async def _revoke_grants(cluster: ClusterClient, manager: str) -> None:

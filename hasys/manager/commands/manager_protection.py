@@ -141,9 +141,8 @@ def _update(group: str, address: str, *, dry_run: bool) -> None:
         raise Refused(
             msg(
                 "manager_protection.already_protected",
-                "group {group} already runs the web manager; to change its settings, run 'hasys manager unprotect' "
-                "first",
-                group=group,
+                t"group {group} already runs the web manager; to change its settings, run 'hasys manager unprotect' "
+                t"first",
             )
         )
     _print_addresses(protection)
@@ -166,7 +165,7 @@ def _print_consequences(protection: ManagerProtection) -> None:
 
 
 def _print_addresses(protection: ManagerProtection) -> None:
-    print_message(msg("manager_protection.url", "The web manager is at {url}", url=protection.url))
+    print_message(msg("manager_protection.url", t"The web manager is at {protection.url}"))
     print_message(
         msg(
             "manager_protection.emergency_urls",

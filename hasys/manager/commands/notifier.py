@@ -69,17 +69,10 @@ def invite(member: str, cluster: str, url: str, port: int, data: Path | None) ->
     echo(
         msg(
             "cli_notifier.create_cluster_token",
-            "Create a cluster token: hasys manager invite notifier-{member} --ceiling viewer",
-            member=member,
+            t"Create a cluster token: hasys manager invite notifier-{member} --ceiling viewer",
         )
     )
-    echo(
-        msg(
-            "cli_notifier.run_join",
-            "Then run this on {member} with both tokens: hasys manager notifier join",
-            member=member,
-        )
-    )
+    echo(msg("cli_notifier.run_join", t"Then run this on {member} with both tokens: hasys manager notifier join"))
     click.echo(invitation.token())
 
 
@@ -118,7 +111,7 @@ def revoke(member: str, cluster: str, data: Path | None) -> None:
     NotifierRegistry(DataDirectory(_switch_user_to_directory_owner(data or default_data_directory()))).revoke(
         member, cluster
     )
-    echo(msg("cli_notifier.revoked", "The notifier on {member} is revoked.", member=member))
+    echo(msg("cli_notifier.revoked", t"The notifier on {member} is revoked."))
 
 
 @notifier.command(short_help="On a member: set up its notifier.")
@@ -221,11 +214,7 @@ def _switch_user_to_directory_owner(directory: Path) -> Path:
         owner = directory.expanduser().stat()
     except FileNotFoundError:
         raise Refused(
-            msg(
-                "cli_notifier.directory_not_found",
-                "{directory} does not exist: name the directory with --data",
-                directory=directory,
-            )
+            msg("cli_notifier.directory_not_found", t"{directory} does not exist: name the directory with --data")
         ) from None
     if os.geteuid() != 0 or owner.st_uid == 0:
         return directory.expanduser()

@@ -60,7 +60,7 @@ def export_events(
         return json.dumps(
             [_to_json_object(stored, cluster_name) for stored in events], ensure_ascii=False, indent=1
         ).encode()
-    time_header = msg("event_export.time", "Time ({zone})", zone=zone)
+    time_header = msg("event_export.time", t"Time ({zone})")
     headers = [translate_text(header, language) for header in (time_header, *_HEADERS)]
     rows = _table_rows(events, cluster_name, zone, language)
     if file_format == "csv":

@@ -111,12 +111,11 @@ def _restart_event(group: str, permit: pb.Event) -> pb.Event:
     """Return the event of an outage of unknown length. Its epoch tells it from the others."""
     cause = msg(
         "outage.unobserved_restart",
-        "it restarted on {node} after an outage that began while the web manager was not running",
-        node=permit.node,
+        t"it restarted on {permit.node} after an outage that began while the web manager was not running",
     )
     event = _group_down(group, event_time(permit))
     event.node, event.epoch = permit.node, permit.epoch
-    set_prose(event, cause=cause, message=msg("outage.was_down", "{group} was down: {cause}", group=group, cause=cause))
+    set_prose(event, cause=cause, message=msg("outage.was_down", t"{group} was down: {cause}"))
     return event
 
 

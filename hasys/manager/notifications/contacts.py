@@ -94,9 +94,8 @@ class SecretCipher:
             raise Refused(
                 msg(
                     "manager_database.key_damaged",
-                    "{path} is damaged; restore it from a backup, or remove it and enter the secrets of the contacts "
-                    "and the second factors again",
-                    path=path,
+                    t"{path} is damaged; restore it from a backup, or remove it and enter the secrets of the contacts "
+                    t"and the second factors again",
                 )
             ) from None
 

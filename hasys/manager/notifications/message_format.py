@@ -201,12 +201,7 @@ class MessageFormatter:
         text = self._event_text(event)
         if event.reason == "GroupRunning" and failover_success_event(incident) is not None:
             text = self._translate(
-                msg(
-                    "notification.failed_over",
-                    "{group} is running on {node} after a failover",
-                    group=incident.group,
-                    node=event.node,
-                )
+                msg("notification.failed_over", t"{incident.group} is running on {event.node} after a failover")
             )
         text = _with_display_name(incident, text)
         if not incident.current:
@@ -258,7 +253,7 @@ class MessageFormatter:
             lines += [f"{self._format_time(event, now)}  {self._event_text(event)}" for event in single[:MAX_DETAILS]]
             return [truncate(line, MAX_LINE_LENGTH) for line in lines]
         zone = self._contact.time_zone or "UTC"
-        lines += ["", self._translate(msg("notification.events_heading", "Events ({zone} time):", zone=zone))]
+        lines += ["", self._translate(msg("notification.events_heading", t"Events ({zone} time):"))]
         shown = incident.events[-MAX_EVENTS:]
         omitted = incident.left_out + len(incident.events) - len(shown)
         lines += [f"{self._format_time(event, now)}  {self._event_text(event)}" for event in shown]
@@ -272,7 +267,7 @@ class MessageFormatter:
         return [self._translate(text)] if self._sender else []
 
     def _omitted_count_line(self, count: int) -> str:
-        return self._translate(msg("notification.omitted", "and {count} more; see the web manager", count=count))
+        return self._translate(msg("notification.omitted", t"and {count} more; see the web manager"))
 
     def _cause(self, incident: pb.Incident) -> str:
         """Return the cause of the incident, or "" if there is none."""
@@ -336,17 +331,17 @@ def _shown_severity(incident: pb.Incident) -> str:
 def subject_with_severity(incident: pb.Incident, subject: str) -> str:
     """Prefix the subject with the incident's severity. An unknown severity counts as critical."""
     if _is_recovery(incident):
-        return msg("notification.title_recovery", "[OK] {subject}", subject=subject)
+        return msg("notification.title_recovery", t"[OK] {subject}")
     severity = _shown_severity(incident)
     if severity == Severity.NORMAL:
-        return msg("notification.title_info", "[Info] {subject}", subject=subject)
+        return msg("notification.title_info", t"[Info] {subject}")
     if severity == Severity.WARNING:
         return _as_warning(subject)
-    return msg("notification.title_critical", "[Critical] {subject}", subject=subject)
+    return msg("notification.title_critical", t"[Critical] {subject}")
 
 
 def _as_warning(subject: str) -> str:
-    return msg("notification.title_warning", "[Warning] {subject}", subject=subject)
+    return msg("notification.title_warning", t"[Warning] {subject}")
 
 
 def _list_untold(incidents: Sequence[pb.Incident], story: ServerStory | None) -> Iterator[pb.Incident]:

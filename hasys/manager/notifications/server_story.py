@@ -104,7 +104,7 @@ def describe_failover(group: str, node: str, seconds: float) -> str:
 
 
 def _describe_return(event: objects.Event) -> str:
-    return msg("alert.node_back", "{node} is back", node=event.node)
+    return msg("alert.node_back", t"{event.node} is back")
 
 
 def _describe_loss(event: objects.Event, format_time: Callable[[float], str]) -> str:

@@ -66,8 +66,7 @@ def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncR
         raise Unavailable(
             msg(
                 "fallback_notifier.wrong_manager",
-                "{url}: the response is not from the web manager that invited this notifier",
-                url=invitation.url,
+                t"{invitation.url}: the response is not from the web manager that invited this notifier",
             )
         )
     return reply

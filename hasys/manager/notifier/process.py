@@ -52,8 +52,7 @@ async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invi
         raise Refused(
             msg(
                 "fallback_notifier.directory_in_use",
-                "{directory} already contains a notifier; stop it and remove this directory first",
-                directory=directory,
+                t"{directory} already contains a notifier; stop it and remove this directory first",
             )
         )
     await run_in_thread(
@@ -67,8 +66,7 @@ async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invi
         raise Refused(
             msg(
                 "fallback_notifier.token_mismatch",
-                "the two tokens are for different clusters; create the cluster token on {cluster}",
-                cluster=invitation.cluster,
+                t"the two tokens are for different clusters; create the cluster token on {invitation.cluster}",
             )
         )
     create_and_sync_file(directory / _TOKEN_FILE, invitation.token())

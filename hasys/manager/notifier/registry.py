@@ -55,8 +55,7 @@ class NotifierRegistry:
             raise Refused(
                 msg(
                     "fallback_notifier.name_invalid",
-                    "{name!r} is not a valid member name; use the name that 'hasys status' shows",
-                    name=name,
+                    t"{name!r} is not a valid member name; use the name that 'hasys status' shows",
                 )
             )
         cluster = self._resolve_cluster(cluster)
@@ -76,16 +75,14 @@ class NotifierRegistry:
             raise NotFound(
                 msg(
                     "fallback_notifier.not_found",
-                    "notifier {name!r} does not exist; see 'hasys manager notifier list'",
-                    name=name,
+                    t"notifier {name!r} does not exist; see 'hasys manager notifier list'",
                 )
             )
         if len(matches) > 1:
             raise Refused(
                 msg(
                     "fallback_notifier.ambiguous",
-                    "several clusters have a notifier {name!r}; choose one with --cluster",
-                    name=name,
+                    t"several clusters have a notifier {name!r}; choose one with --cluster",
                 )
             )
         self._write_entry(replace(matches[0], revoked=True))

@@ -145,10 +145,6 @@ def describe_serving_without_quorum(group: str, node: str, *, forced: bool) -> s
     if forced:
         return msg(
             "alert.group_forced_without_majority",
-            "{group} is running on {node} without a majority after a forced failover",
-            group=group,
-            node=node,
+            t"{group} is running on {node} without a majority after a forced failover",
         )
-    return msg(
-        "alert.group_without_majority", "{group} is running on {node} without a majority", group=group, node=node
-    )
+    return msg("alert.group_without_majority", t"{group} is running on {node} without a majority")

@@ -143,7 +143,7 @@ class EmergencyDeployment(Deployment):
                 )
             response = await method.handler(request, requester)
             if requester.cookie_secret and isinstance(response, pb.Visitor):
-                action = msg("audit.emergency_login", "logged in to the emergency instance on {node}", node=self._node)
+                action = msg("audit.emergency_login", t"logged in to the emergency instance on {self._node}")
                 await manager.accounts.audit(response.name, action, requester.address)
             return response
 

@@ -29,8 +29,7 @@ def check_active_node() -> None:
         raise Refused(
             msg(
                 "manager_protection.not_active",
-                "the web manager does not run on this node; run this command on the Active that 'hasys status "
-                "{group}' shows",
-                group=protection.group,
+                t"the web manager does not run on this node; run this command on the Active that 'hasys status "
+                t"{protection.group}' shows",
             )
         )

@@ -80,7 +80,7 @@ class Standby:
         await response(scope, receive, send)
 
     def _refuse_call(self, headers: Headers) -> Response:
-        text = msg("manager_protection.url", "The web manager is at {url}", url=self._protection.url)
+        text = msg("manager_protection.url", t"The web manager is at {self._protection.url}")
         refusal = pb.Refusal(code="unavailable", message=translate_text(text, headers.get(LANGUAGE_HEADER, "")))
         if headers.get("Content-Type") == "application/protobuf":
             return Response(refusal.SerializeToString(), 503, media_type="application/protobuf")

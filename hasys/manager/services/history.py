@@ -190,7 +190,7 @@ class Past:
         await self._retention.set_days(request.days)
         await self._accounts.audit(
             requester.name,
-            msg("audit.retention_set", "set the event retention period to {days} days", days=request.days),
+            msg("audit.retention_set", t"set the event retention period to {request.days} days"),
             requester.address,
         )
         return await self.kept(pb.KeptRequest(), requester)

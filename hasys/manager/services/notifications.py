@@ -149,9 +149,7 @@ class Notifications:
         self._store.put_mail_server(server)
         for contact in self._store.contacts_of_mail_server():
             self._dispatcher.on_contact_changed(contact.id)
-        return await self._commit(
-            msg("audit.mail_server_set", "set the mail server {server}", server=server.mail.server), requester
-        )
+        return await self._commit(msg("audit.mail_server_set", t"set the mail server {server.mail.server}"), requester)
 
     async def delete_mail_server(
         self, request: pb.DeleteMailServerRequest, requester: Requester
@@ -265,7 +263,7 @@ class Notifications:
         self._store.put_silence(entry)
         await self._store.flush()
         if scope := _silence_audit_scope(entry):
-            action = msg("audit.silence_set", "silenced notifications for {scope}", scope=scope)
+            action = msg("audit.silence_set", t"silenced notifications for {scope}")
         else:
             action = msg("audit.silence_set_everywhere", "silenced all notifications")
         await self._accounts.audit(requester.name, action, requester.address)
@@ -277,7 +275,7 @@ class Notifications:
         self._store.delete_silence(entry.id)
         await self._store.flush()
         if scope := _silence_audit_scope(entry):
-            action = msg("audit.silence_ended", "ended the silence of {scope}", scope=scope)
+            action = msg("audit.silence_ended", t"ended the silence of {scope}")
         else:
             action = msg("audit.silence_ended_everywhere", "ended the silence of all notifications")
         await self._accounts.audit(requester.name, action, requester.address)

@@ -61,8 +61,7 @@ def _prepare(config: NodeConfig, url: str) -> str:
         raise Refused(
             msg(
                 "alert_setup.manager_unreachable",
-                "cannot reach the web manager at {url}; open that port in the firewall, or specify --url",
-                url=url,
+                t"cannot reach the web manager at {url}; open that port in the firewall, or specify --url",
             )
         )
     return transfer.create_key(config)

@@ -75,8 +75,7 @@ class CaReplacement:
             raise Refused(
                 msg(
                     "ca_replacement.wrong_context",
-                    "this command needs an administrator's certificate of the CA in {path}",
-                    path=directory.path,
+                    t"this command needs an administrator's certificate of the CA in {directory.path}",
                 )
             )
         if (lost := await self._lost_members()) and not self._force:
@@ -154,7 +153,6 @@ class CaReplacement:
         self._report(
             msg(
                 "ca_replacement.managers_left_behind",
-                "enroll these web managers again with 'hasys manager invite': {names}",
-                names=names,
+                t"enroll these web managers again with 'hasys manager invite': {names}",
             )
         )

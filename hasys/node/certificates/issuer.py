@@ -158,7 +158,6 @@ def _not_renewable(name: object) -> Refused:
     return Refused(
         msg(
             "certificate_renewal.not_renewable",
-            "{name}: the certificate is revoked, is from another CA, or is not one that renews itself",
-            name=name,
+            t"{name}: the certificate is revoked, is from another CA, or is not one that renews itself",
         )
     )

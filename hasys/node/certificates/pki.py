@@ -251,9 +251,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
     except OSError as error:
         raise ConfigRefused(f"{path}: {error.strerror}") from None
     except ValueError, x509.InvalidVersion:
-        raise ConfigRefused(
-            msg("pki.invalid_certificate", "{path}: not a certificate in PEM format", path=path)
-        ) from None
+        raise ConfigRefused(msg("pki.invalid_certificate", t"{path}: not a certificate in PEM format")) from None
 
 
 def to_pem(*certificates: x509.Certificate) -> bytes:

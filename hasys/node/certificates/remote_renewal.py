@@ -61,6 +61,4 @@ def _decode(text: str, node: str, ca: x509.Certificate) -> x509.Certificate:
 
 
 def _foreign_certificate(node: str) -> Refused:
-    return Refused(
-        msg("remote_certificate.foreign", "the certificate does not belong to {node} of this cluster", node=node)
-    )
+    return Refused(msg("remote_certificate.foreign", t"the certificate does not belong to {node} of this cluster"))

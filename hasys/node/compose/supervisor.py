@@ -134,7 +134,7 @@ class Supervisor:
             self._must_start = True
             lifecycle.stop(unsafe)
         elif not running and quiet_seconds > SETTLE_SECONDS:
-            raise Refused(msg("compose.all_stopped", "no container of {name} is running", name=self.project.name))
+            raise Refused(msg("compose.all_stopped", t"no container of {self.project.name} is running"))
         self._report(containers, now)
 
     def _policy_of(self, container: Container) -> str:

@@ -57,17 +57,12 @@ def access_from_options(
             raise ConfigRefused(
                 msg(
                     "etcd_options.tls_required",
-                    "--etcd: {server}: hasys connects to etcd only over TLS; configure certificates for etcd first",
-                    server=server,
+                    t"--etcd: {server}: hasys connects to etcd only over TLS; configure certificates for etcd first",
                 )
             )
         if not HOST_PORT.fullmatch(server):
             raise ConfigRefused(
-                msg(
-                    "etcd_options.invalid_server",
-                    "--etcd: {server!r}: expected HOST:PORT, such as 10.0.0.1:2379",
-                    server=server,
-                )
+                msg("etcd_options.invalid_server", t"--etcd: {server!r}: expected HOST:PORT, such as 10.0.0.1:2379")
             )
     if len(set(endpoints)) != len(endpoints):
         raise ConfigRefused(msg("etcd_options.duplicate_server", "--etcd: a server is listed twice"))
@@ -103,14 +98,7 @@ def _check_tls_files(ca: Path, certificate: Path, key: Path) -> None:
             msg("etcd_options.invalid_key", "{path}: not an unencrypted private key in PEM format", path=key)
         ) from None
     if private_key.public_key() != client_certificate.public_key():
-        raise ConfigRefused(
-            msg(
-                "etcd_options.key_mismatch",
-                "{key} is not the private key of {certificate}",
-                key=key,
-                certificate=certificate,
-            )
-        )
+        raise ConfigRefused(msg("etcd_options.key_mismatch", t"{key} is not the private key of {certificate}"))
     if client_certificate.not_valid_after_utc.timestamp() < time.time():
         raise ConfigRefused(
             msg(
@@ -124,9 +112,8 @@ def _check_tls_files(ca: Path, certificate: Path, key: Path) -> None:
         raise ConfigRefused(
             msg(
                 "etcd_options.not_client_certificate",
-                "{certificate} is not a client certificate, so etcd rejects it; issue one with the key usage "
-                "clientAuth",
-                certificate=certificate,
+                t"{certificate} is not a client certificate, so etcd rejects it; issue one with the key usage "
+                t"clientAuth",
             )
         )
 
@@ -164,8 +151,7 @@ def check_etcd_compatibility(profile: str | None, policy: str, sites: Sequence[s
         raise Refused(
             msg(
                 "etcd_options.policy_unsupported",
-                "--policy {policy}: with --store etcd, the quorum of etcd decides; omit this option",
-                policy=policy,
+                t"--policy {policy}: with --store etcd, the quorum of etcd decides; omit this option",
             )
         )
     if sites:

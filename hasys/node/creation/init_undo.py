@@ -70,7 +70,7 @@ def remove_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
     sync_directory(cluster_dir)
     with suppress(OSError):  # Other files, such as manifests, are the user's.
         cluster_dir.rmdir()
-    on_progress(msg("init_undo.removed", "removed cluster {cluster} from this machine", cluster=config.cluster))
+    on_progress(msg("init_undo.removed", t"removed cluster {config.cluster} from this machine"))
     if joined := [name for name in others if name not in unfetched]:
         on_progress(
             msg(
@@ -103,9 +103,8 @@ def _read_local_groups(config: NodeConfig) -> list[str]:
         raise Refused(
             msg(
                 "init_undo.state_unknown",
-                "cannot check whether cluster {cluster} has groups, because it has no leader; see 'hasys help "
-                "--manual install'",
-                cluster=config.cluster,
+                t"cannot check whether cluster {config.cluster} has groups, because it has no leader; see 'hasys help "
+                t"--manual install'",
             )
         )
     if not (config.data_dir / JOURNAL_FILE).exists():

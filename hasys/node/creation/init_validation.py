@@ -117,9 +117,7 @@ def parse_member(text: str, role: str, site: str = "") -> Member:
         raise ConfigRefused(
             msg(
                 "init.invalid_member",
-                "{option}: {text!r}: expected NAME=ADDR[:PORT][,ADDR2], such as n1=10.0.0.1,192.168.7.1",
-                option=option,
-                text=text,
+                t"{option}: {text!r}: expected NAME=ADDR[:PORT][,ADDR2], such as n1=10.0.0.1,192.168.7.1",
             )
         )
     check_dns_label(option, name)
@@ -131,12 +129,7 @@ def parse_member(text: str, role: str, site: str = "") -> Member:
             ports.add(port)
     if len(set(addresses)) != len(addresses):
         raise ConfigRefused(
-            msg(
-                "init.duplicate_address",
-                "{option} {name}: an address is listed twice; specify one per network",
-                option=option,
-                name=name,
-            )
+            msg("init.duplicate_address", t"{option} {name}: an address is listed twice; specify one per network")
         )
     if len(addresses) > 8:
         raise ConfigRefused(
@@ -173,8 +166,7 @@ def assign_sites(members: Sequence[Member], sites: Sequence[str]) -> list[Member
             raise ConfigRefused(
                 msg(
                     "init.invalid_site",
-                    "--site: {text!r}: expected NAME=SITE, where NAME is a member, such as dr1=busan",
-                    text=text,
+                    t"--site: {text!r}: expected NAME=SITE, where NAME is a member, such as dr1=busan",
                 )
             )
         site_by_name[name] = check_dns_label(f"--site {name}", site)
@@ -196,9 +188,7 @@ def _parse_address(option: str, text: str) -> tuple[str, int | None]:
     if text.startswith("["):
         host, bracket, tail = text[1:].partition("]")
         if not bracket or (tail and not tail.startswith(":")):
-            raise ConfigRefused(
-                msg("init.invalid_ipv6_endpoint", "{option}: {text!r}: expected [IPV6]:PORT", option=option, text=text)
-            )
+            raise ConfigRefused(msg("init.invalid_ipv6_endpoint", t"{option}: {text!r}: expected [IPV6]:PORT"))
         port = _parse_port(option, tail[1:]) if tail else None
     elif text.count(":") == 1:
         host, _, tail = text.partition(":")
@@ -209,15 +199,11 @@ def _parse_address(option: str, text: str) -> tuple[str, int | None]:
         raise ConfigRefused(
             msg(
                 "init.not_ip_address",
-                "{option}: {host!r} is not an IP address; host names are not supported because they depend on DNS",
-                option=option,
-                host=host,
+                t"{option}: {host!r} is not an IP address; host names are not supported because they depend on DNS",
             )
         ) from None
     if address.is_unspecified or address.is_multicast:
-        raise ConfigRefused(
-            msg("init.not_unicast_address", "{option}: {host} is not a unicast address", option=option, host=host)
-        )
+        raise ConfigRefused(msg("init.not_unicast_address", t"{option}: {host} is not a unicast address"))
     return str(address), port
 
 
@@ -227,10 +213,7 @@ def _parse_port(option: str, text: str) -> int:
         raise ConfigRefused(
             msg(
                 "init.invalid_port",
-                "{option}: {text!r} is not a valid port; use 1 to {highest} (the next two ports are also used)",
-                option=option,
-                text=text,
-                highest=highest,
+                t"{option}: {text!r} is not a valid port; use 1 to {highest} (the next two ports are also used)",
             )
         )
     return int(text)
@@ -242,9 +225,7 @@ def check_dns_label(option: str, name: str) -> str:
         raise ConfigRefused(
             msg(
                 "init.invalid_name",
-                "{option}: {name!r} is not a valid DNS label; use a-z, 0-9 and '-', at most 63 characters",
-                option=option,
-                name=name,
+                t"{option}: {name!r} is not a valid DNS label; use a-z, 0-9 and '-', at most 63 characters",
             )
         )
     return name
@@ -273,13 +254,12 @@ def _check_names(members: Sequence[Member]) -> None:
             raise ConfigRefused(
                 msg(
                     "init.reserved_name",
-                    "{name!r} cannot be a node name because it is reserved for another directory",
-                    name=member.name,
+                    t"{member.name!r} cannot be a node name because it is reserved for another directory",
                 )
             )
         if member.name in seen:
             raise ConfigRefused(
-                msg("init.duplicate_name", "two members are named {name!r}; names must be unique", name=member.name)
+                msg("init.duplicate_name", t"two members are named {member.name!r}; names must be unique")
             )
         seen.add(member.name)
 
@@ -319,8 +299,7 @@ def _resolve_two_node_policy(members: Sequence[Member], policy: str) -> str:
         raise ConfigRefused(
             msg(
                 "init.policy_needs_two_voters",
-                "--policy {policy} applies only to two nodes without a third voter; omit this option",
-                policy=policy,
+                t"--policy {policy} applies only to two nodes without a third voter; omit this option",
             )
         )
     if has_two_voters and len(members) != 2:
@@ -380,8 +359,7 @@ def check_router_option(policy: str, router: str, members: Sequence[Member]) -> 
         raise ConfigRefused(
             msg(
                 "init.router_without_policy",
-                "--router {router} requires --policy gateway; add that option, or omit --router",
-                router=router,
+                t"--router {router} requires --policy gateway; add that option, or omit --router",
             )
         )
     if router and (error := router_address_error(router, members)):

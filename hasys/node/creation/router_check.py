@@ -70,7 +70,7 @@ def check_router(router: str, members: Sequence[Member], me: Member | None = Non
     me = me or _find_local_member(members)
     if me is None:
         raise RouterNotTested(
-            msg("router.not_on_member", "router {router} can be tested only on one of the two nodes", router=router)
+            msg("router.not_on_member", t"router {router} can be tested only on one of the two nodes")
         )
     loop = EventLoop(time.monotonic)
     with closing(PacketRouterLink(_RouterPath(router, me, members), loop)) as link:

@@ -84,8 +84,7 @@ def check_paths(group: ProtectedGroup, profiles: Sequence[str]) -> Iterator[Find
             detail = msg("apparmor.not_allowed", "profile {profile} does not allow {path}", profile=names, path=path)
             fix = msg(
                 "apparmor.add_rules",
-                "on every node, add '{path}/ r,' and '{path}/** rwk,' to the profile, and reload it",
-                path=path,
+                t"on every node, add '{path}/ r,' and '{path}/** rwk,' to the profile, and reload it",
             )
             yield Finding(WARN, "AppArmor", detail, fix)
 

@@ -29,7 +29,7 @@ def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
         except OSError as e:
             yield Finding(
                 WARN,
-                msg("doctor.check_free_space", "room for {path}", path=path),
+                msg("doctor.check_free_space", t"room for {path}"),
                 str(e.strerror),
                 msg("doctor.create_directory", "create the directory, or mount its disk"),
             )
@@ -43,7 +43,7 @@ def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
         )
         yield Finding(
             WARN if is_low else GOOD,
-            msg("doctor.check_free_space", "room for {path}", path=path),
+            msg("doctor.check_free_space", t"room for {path}"),
             msg("doctor.max_batch_size", "enough for a batch of {size}", size=format_bytes(max_batch_bytes)),
             fix,
         )

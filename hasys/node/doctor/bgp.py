@@ -37,14 +37,12 @@ def check_bgp(config: NodeConfig) -> Iterator[Finding]:
         elif address in held and address not in state.exported:
             yield Finding(WARN, check, state.describe_missing_export(address))
         elif address in held:
-            yield Finding(GOOD, check, msg("doctor.bgp_announced", "announced by {daemon}", daemon=state.daemon))
+            yield Finding(GOOD, check, msg("doctor.bgp_announced", t"announced by {state.daemon}"))
         elif address in state.exported:
             problem = msg(
-                "doctor.bgp_stray_route",
-                "{daemon} announces the address although this node does not hold it",
-                daemon=state.daemon,
+                "doctor.bgp_stray_route", t"{state.daemon} announces the address although this node does not hold it"
             )
             fix = msg("doctor.fix_bgp_stray_route", "remove the static route or network statement for the address")
             yield Finding(WARN, check, problem, fix)
         else:
-            yield Finding(GOOD, check, msg("doctor.bgp_ready", "{daemon} has a session", daemon=state.daemon))
+            yield Finding(GOOD, check, msg("doctor.bgp_ready", t"{state.daemon} has a session"))

@@ -106,10 +106,7 @@ def _check_paths_for_udp_loss(
         if NetworkPath(name, network) not in answered:
             detail = msg(
                 "doctor.udp_blocked",
-                "{peer}: TCP port {raft_port} responds, but UDP port {lease_port} does not",
-                peer=peer,
-                raft_port=member.raft_port,
-                lease_port=member.lease_port,
+                t"{peer}: TCP port {member.raft_port} responds, but UDP port {member.lease_port} does not",
             )
             fix, healthy = (
                 msg(
@@ -129,7 +126,7 @@ def _check_paths_for_udp_loss(
             yield Finding(
                 WARN,
                 _CHECK_NAME,
-                msg("doctor.large_packets_lost", "{peer}: small packets arrive, but large ones are lost", peer=peer),
+                msg("doctor.large_packets_lost", t"{peer}: small packets arrive, but large ones are lost"),
                 fix,
             )
     if healthy:

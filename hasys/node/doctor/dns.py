@@ -40,7 +40,7 @@ def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
             )
             yield Finding(
                 WARN if problem else GOOD,
-                msg("doctor.check_dns_name", "name {name}", name=spec.name),
+                msg("doctor.check_dns_name", t"name {spec.name}"),
                 problem or msg("doctor.dns_server_responds", "the name server responds"),
                 fix,
             )
@@ -55,6 +55,6 @@ def _check_wins_servers(spec: pb.NetbiosNameSpec) -> Iterator[Finding]:
         yield Finding(
             WARN if problem else GOOD,
             msg("doctor.check_dns_name", "name {name}", name=spec.name.upper()),
-            problem or msg("doctor.wins_server_responds", "the WINS server {server} responds", server=server),
+            problem or msg("doctor.wins_server_responds", t"the WINS server {server} responds"),
             fix if problem else "",
         )

@@ -83,9 +83,7 @@ async def _check_device(check: str, name: str, spec: pb.FencingDevice, target: s
     if result.code == _STATUS_ON and seconds * _QUERIES_PER_FENCE > timeout:
         problem = msg(
             "doctor.fence_device_slow",
-            "one query took {seconds:.1f} s, so a fence may not finish within its timeout of {timeout:g} s",
-            seconds=seconds,
-            timeout=timeout,
+            t"one query took {seconds:.1f} s, so a fence may not finish within its timeout of {timeout:g} s",
         )
         fix = msg(
             "doctor.fix_fence_device_slow",

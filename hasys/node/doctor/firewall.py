@@ -207,7 +207,7 @@ def _contains(network: str, address: str) -> bool:
 def _make_finding(name: str, closed: list[str], fix: str) -> Finding:
     if not closed:
         return Finding(
-            GOOD, "firewall", msg("doctor.firewall_open", "{name} allows connections from the other members", name=name)
+            GOOD, "firewall", msg("doctor.firewall_open", t"{name} allows connections from the other members")
         )
     return Finding(
         WARN,

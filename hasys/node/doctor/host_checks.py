@@ -101,7 +101,7 @@ def check_libraries() -> Finding:
             (
                 f"{library.name} {library.installed_version}"
                 if library.installed_version
-                else msg("doctor.library_missing", "{name} missing", name=library.name)
+                else msg("doctor.library_missing", t"{library.name} missing")
             )
             for library in untested
         ),
@@ -127,7 +127,7 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
     if settings.mode == "off":
         if not exists:
             return Finding(GOOD, "watchdog", "off", "")
-        detail = msg("doctor.watchdog_off_but_present", "off; this machine has {identity}", identity=identity)
+        detail = msg("doctor.watchdog_off_but_present", t"off; this machine has {identity}")
         fix = msg(
             "doctor.enable_watchdog",
             "to reset a node whose guard hangs, run 'hasys config set cluster watchdog.mode=auto'",
@@ -141,27 +141,19 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
                 "watchdog",
                 msg(
                     "doctor.watchdog_driver_pending",
-                    "{mode}: the guard loads {driver} when it starts",
-                    mode=settings.mode,
-                    driver=settings.driver,
+                    t"{settings.mode}: the guard loads {settings.driver} when it starts",
                 ),
             )
         example = "hasys config set NODE watchdog.driver=softdog"
         fix = msg(
             "doctor.set_watchdog_driver",
-            "specify the driver for the guard to load (a module name: iTCO_wdt, sp5100_tco, i6300esb or "
-            "softdog), as in '{example}'; or set watchdog.mode=off",
-            example=example,
+            t"specify the driver for the guard to load (a module name: iTCO_wdt, sp5100_tco, i6300esb or "
+            t"softdog), as in '{example}'; or set watchdog.mode=off",
         )
         return Finding(
             BAD if required else WARN,
             "watchdog",
-            msg(
-                "doctor.watchdog_missing",
-                "{mode}, but {device} does not exist",
-                mode=settings.mode,
-                device=settings.device,
-            ),
+            msg("doctor.watchdog_missing", t"{settings.mode}, but {settings.device} does not exist"),
             fix,
         )
     if read_value(_WATCHDOG_CLASS_DIR / name / "nowayout") == "1":
@@ -172,12 +164,7 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
         return Finding(
             WARN,
             "watchdog",
-            msg(
-                "doctor.watchdog_unstoppable",
-                "{identity} at {device} cannot be stopped",
-                identity=identity,
-                device=settings.device,
-            ),
+            msg("doctor.watchdog_unstoppable", t"{identity} at {settings.device} cannot be stopped"),
             fix,
         )
     if identity == softdog.INTEL_TCO and softdog.find_device() is None:
@@ -492,7 +479,7 @@ def check_fuse(*, needed: bool) -> Finding:
 
 def warn_about_auto_restart(node: str) -> Finding:
     detail = msg("doctor.no_auto_restart", "a process of hasys that crashes or is fenced stays down")
-    fix = msg("doctor.enable_auto_restart", "run 'hasys config set {node} autoRestart=true'", node=node)
+    fix = msg("doctor.enable_auto_restart", t"run 'hasys config set {node} autoRestart=true'")
     return Finding(WARN, "autoRestart", detail, fix)
 
 
@@ -535,12 +522,7 @@ def check_ports_available(config: NodeConfig) -> Finding:
         return Finding(
             GOOD,
             "ports",
-            msg(
-                "doctor.ports_free",
-                "{api_port} and {raft_port} are free",
-                api_port=config.me.api_port,
-                raft_port=config.me.raft_port,
-            ),
+            msg("doctor.ports_free", t"{config.me.api_port} and {config.me.raft_port} are free"),
         )
     fix = msg(
         "doctor.free_ports", "stop the program that uses the port (ss -ltnp), or specify ADDR:PORT in 'hasys init'"
@@ -602,9 +584,9 @@ def check_arbiter_disk(slot: ArbiterSlot, lock_lifetime: float) -> Finding:
         ", ",
         (
             (
-                msg("doctor.arbiter_written", "{node} has written", node=node)
+                msg("doctor.arbiter_written", t"{node} has written")
                 if block
-                else msg("doctor.arbiter_not_written", "{node} has not written yet", node=node)
+                else msg("doctor.arbiter_not_written", t"{node} has not written yet")
             )
             for node, block in blocks.items()
         ),

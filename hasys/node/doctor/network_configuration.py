@@ -48,15 +48,10 @@ def find_saved(addresses: Collection[str], etc: Path = Path("/etc")) -> Iterator
         for address in sorted(set(_assigned_addresses(read_value(path))).intersection(addresses)):
             detail = msg(
                 "doctor.saved_virtual_ip",
-                "{path} assigns the virtual IP {address} at boot, even if another node holds it",
-                path=path,
-                address=address,
+                t"{path} assigns the virtual IP {address} at boot, even if another node holds it",
             )
             fix = msg(
-                "doctor.remove_saved_virtual_ip",
-                "remove {address} from {path}; only hasys may assign a virtual IP",
-                address=address,
-                path=path,
+                "doctor.remove_saved_virtual_ip", t"remove {address} from {path}; only hasys may assign a virtual IP"
             )
             yield Finding(WARN, "network profile", detail, fix)
 
@@ -78,8 +73,7 @@ def check_saved_rulesets(etc: Path = Path("/etc")) -> Iterator[Finding]:
         if _OWN_TABLE.search(read_value(path)):
             detail = msg(
                 "doctor.saved_ruleset",
-                "{path} contains tables of hasys; it will not load at boot if one of their interfaces is missing",
-                path=path,
+                t"{path} contains tables of hasys; it will not load at boot if one of their interfaces is missing",
             )
             yield Finding(WARN, "firewall", detail, shlex.join(["sed", "-i", REMOVE_OWN_TABLES, str(path)]))
 

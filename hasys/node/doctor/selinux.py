@@ -48,9 +48,9 @@ def check_selinux(config: NodeConfig) -> Iterator[Finding]:
 def check_module(mode: str) -> Finding:
     """Report the mode, and whether the policy module of hasys is loaded."""
     if (selinux.SELINUXFS / "booleans" / _MODULE_BOOLEAN).exists():
-        return Finding(GOOD, "SELinux", msg("selinux.module_loaded", "{mode}, with the module of hasys", mode=mode))
+        return Finding(GOOD, "SELinux", msg("selinux.module_loaded", t"{mode}, with the module of hasys"))
     file = Path(sys.prefix, MODULE_FILE) if Path(sys.prefix, MODULE_FILE).exists() else Path("/usr", MODULE_FILE)
-    detail = msg("selinux.module_missing", "{mode}, but the policy module of hasys is not loaded", mode=mode)
+    detail = msg("selinux.module_missing", t"{mode}, but the policy module of hasys is not loaded")
     return Finding(WARN, "SELinux", detail, shlex.join(["semodule", "-i", str(file)]))
 
 
@@ -62,13 +62,7 @@ def check_labels(group: str, path: str, contexts: selinux.FileContexts) -> Itera
     fcontext = f"semanage fcontext -a -t TYPE {shlex.quote(f'{path}(/.*)?')}"
     relabel = shlex.join(["hasys", "directory", "relabel", path])
     if actual != expected:
-        detail = msg(
-            "selinux.label_differs",
-            "{path} is labeled {actual}, but the policy assigns {expected}",
-            path=path,
-            actual=actual,
-            expected=expected,
-        )
+        detail = msg("selinux.label_differs", t"{path} is labeled {actual}, but the policy assigns {expected}")
         fix = msg(
             "selinux.choose_label",
             "run '{relabel}'; to keep the label instead, run on every node: {fcontext}",
@@ -76,21 +70,10 @@ def check_labels(group: str, path: str, contexts: selinux.FileContexts) -> Itera
             fcontext=fcontext.replace("TYPE", actual, 1),
         )
     elif mounted and mounted != actual:
-        detail = msg(
-            "selinux.mount_differs",
-            "{path} is labeled {actual}, but it is mounted as {mounted}",
-            path=path,
-            actual=actual,
-            mounted=mounted,
-        )
-        fix = msg("selinux.remount", "to mount it again, run 'hasys switchover {group}'", group=group)
+        detail = msg("selinux.mount_differs", t"{path} is labeled {actual}, but it is mounted as {mounted}")
+        fix = msg("selinux.remount", t"to mount it again, run 'hasys switchover {group}'")
     elif actual in _GENERIC_TYPES:
-        detail = msg(
-            "selinux.generic_label",
-            "{path} is labeled {actual}, which no confined service can use",
-            path=path,
-            actual=actual,
-        )
+        detail = msg("selinux.generic_label", t"{path} is labeled {actual}, which no confined service can use")
         fix = f"{fcontext} && {relabel}"
     elif other := _first_with_other_type(path, actual, contexts):
         detail = msg(

@@ -39,7 +39,7 @@ def check_shared_witness() -> Iterable[Finding]:
                 BAD if status.state in (states.FAILED, states.HUNG) else WARN,
                 _CHECK,
                 concat(status.name, ": ", status.state, status.message and concat(" (", status.message, ")")),
-                msg("doctor.shared_witness_advice", "{name}: see 'hasys help shared-witness'", name=status.name),
+                msg("doctor.shared_witness_advice", t"{status.name}: see 'hasys help shared-witness'"),
             )
     configs = registry.configs()
     for name, config in configs.items():

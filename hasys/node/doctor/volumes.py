@@ -26,7 +26,7 @@ def check_handlers(objects: Sequence[pb.Object], node: str) -> Iterator[Finding]
             host_drbd_inspection.read_status(volume.spec.drbd_resource, volume.spec.device)
         except HasysError:  # The kernel has no settings for a volume that is down, and the group's status reports it.
             continue
-        check = msg("doctor.check_volume", "volume {name}", name=name)
+        check = msg("doctor.check_volume", t"volume {name}")
         match host_drbd_inspection.waits_for_hold(volume.spec.drbd_resource, volume.spec.device):
             case True:
                 yield Finding(
@@ -37,7 +37,5 @@ def check_handlers(objects: Sequence[pb.Object], node: str) -> Iterator[Finding]
                     "doctor.volume_without_handler",
                     "DRBD lacks the fence-peer handler of hasys, so a double failure can lose synced writes",
                 )
-                fix = msg(
-                    "doctor.fix_volume_handler", "add the settings that 'hasys data status {name}' shows", name=name
-                )
+                fix = msg("doctor.fix_volume_handler", t"add the settings that 'hasys data status {name}' shows")
                 yield Finding(WARN, check, problem, fix)

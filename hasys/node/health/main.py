@@ -85,10 +85,6 @@ def run(config: NodeConfig) -> None:
     log_to_stderr(config.log.format, "health", config.name)
     if config.health is None or not config.me.runs_groups:
         raise ConfigRefused(
-            msg(
-                "health_endpoint.not_configured",
-                "{path}: health is not set; see 'hasys help load-balancing'",
-                path=config.path,
-            )
+            msg("health_endpoint.not_configured", t"{config.path}: health is not set; see 'hasys help load-balancing'")
         )
     asyncio.run(_serve_until_signal(config))

@@ -107,7 +107,7 @@ WantedBy=multi-user.target
         if was_running:  # Even with an unchanged unit, because systemd reads the certificate files only at a start.
             systemd.restart(self.unit)
         on_progress(
-            msg("install.service_started", "{unit} is running; view its log with: journalctl -u {unit}", unit=self.unit)
+            msg("install.service_started", t"{self.unit} is running; view its log with: journalctl -u {self.unit}")
         )
 
     def remove(self, on_progress: ProgressCallback) -> None:
@@ -131,12 +131,7 @@ WantedBy=multi-user.target
         if systemd.is_running():
             systemd.reload()
         on_progress(
-            msg(
-                "install.service_removed",
-                "stopped and removed {unit}; its data remains in /var/lib/{name}",
-                unit=self.unit,
-                name=self.name,
-            )
+            msg("install.service_removed", t"stopped and removed {self.unit}; its data remains in /var/lib/{self.name}")
         )
 
     def _check_not_protected(self) -> None:
@@ -215,8 +210,5 @@ def describe_remaining_services() -> Iterator[str]:
     ):
         if (UNIT_DIR / unit).exists():
             yield msg(
-                "install.service_remains",
-                "{unit} is still installed and sends alerts; to remove it, run: {command}",
-                unit=unit,
-                command=command,
+                "install.service_remains", t"{unit} is still installed and sends alerts; to remove it, run: {command}"
             )

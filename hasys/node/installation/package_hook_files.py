@@ -105,7 +105,7 @@ def install(config: NodeConfig, unit_dir: Path, on_warning: Callable[[str], None
                 if (etc / name).parent.is_dir():
                     replace_file(etc / name, text.encode(), PUBLIC_MODE)
     except (OSError, Refused) as error:
-        on_warning(msg("package_hook.not_installed", "warning: cannot install the package hook: {error}", error=error))
+        on_warning(msg("package_hook.not_installed", t"warning: cannot install the package hook: {error}"))
 
 
 def remove(config: NodeConfig, unit_dir: Path, on_progress: Callable[[str], None]) -> None:

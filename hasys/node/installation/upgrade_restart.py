@@ -143,7 +143,7 @@ def switch_virtual_environment(configs: Iterable[NodeConfig], on_progress: Progr
     verify_installation()
     os.sync()  # pip does not, and after a power loss the launcher must not start an incomplete directory.
     versions.activate(version)
-    on_progress(msg("renew.switched", "{home} now starts {version}", home=home, version=version))
+    on_progress(msg("renew.switched", t"{home} now starts {version}"))
 
 
 def find_installed_members(unit_dir: Path, on_skipped: ProgressCallback = ignore_progress) -> list[InstalledMember]:

@@ -112,4 +112,4 @@ class WindowsService:
                 )
             )
         else:
-            on_progress(msg("windows_service.not_installed", "the service {name} is not installed", name=self.name))
+            on_progress(msg("windows_service.not_installed", t"the service {self.name} is not installed"))

@@ -321,7 +321,7 @@ def _format_clock_skew(seconds: float) -> str:
         return msg("join.skew_hours", "{count:.0f} hours", count=seconds / 3600)
     if seconds >= 2 * 60:
         return msg("join.skew_minutes", "{count:.0f} minutes", count=seconds / 60)
-    return msg("join.skew_seconds", "{seconds:.0f} seconds", seconds=seconds)
+    return msg("join.skew_seconds", t"{seconds:.0f} seconds")
 
 
 def _format_utc(unix_time: float) -> str:

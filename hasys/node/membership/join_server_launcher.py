@@ -46,8 +46,7 @@ def invite_members(
                 raise Refused(
                     msg(
                         "join_server.already_listening",
-                        "the join server is already listening on port {port}; omit --join-port",
-                        port=invitation_list.port,
+                        t"the join server is already listening on port {invitation_list.port}; omit --join-port",
                     )
                 )
         else:

@@ -71,9 +71,7 @@ async def _poll_cluster(config: NodeConfig) -> str:
 def _describe_ready_cluster(cluster: str, status: api.StatusResponse) -> str:
     """Name the running members and, if the cluster has no group yet, the command that creates one."""
     names = ", ".join(node.name for node in status.nodes)
-    ready = msg(
-        "join.cluster_ready", "cluster {cluster} is ready; running members: {names}", cluster=cluster, names=names
-    )
+    ready = msg("join.cluster_ready", t"cluster {cluster} is ready; running members: {names}")
     if status.groups:
         return ready
     next_step = msg(

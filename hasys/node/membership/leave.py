@@ -160,10 +160,4 @@ def _remove_member_files(config: NodeConfig, on_progress: ProgressCallback) -> N
     invitations.remove_files(cluster_dir)
     with suppress(OSError):
         cluster_dir.rmdir()
-    on_progress(
-        msg(
-            "leave.removed",
-            "removed {member_dir}; no files of the cluster remain on this machine",
-            member_dir=member_dir,
-        )
-    )
+    on_progress(msg("leave.removed", t"removed {member_dir}; no files of the cluster remain on this machine"))

@@ -19,9 +19,7 @@ def check_disk_empty_and_unused(path: str) -> str:
     """
     number = devices.number_of(path)
     if not number:
-        raise Refused(
-            msg("new_service.not_block_device", "--disk {path} is not a block device (lsblk lists them)", path=path)
-        )
+        raise Refused(msg("new_service.not_block_device", t"--disk {path} is not a block device (lsblk lists them)"))
     try:
         is_used = devices.is_in_use(number)
         with open(path, "rb") as disk:
@@ -32,8 +30,7 @@ def check_disk_empty_and_unused(path: str) -> str:
         raise Refused(
             msg(
                 "new_service.disk_in_use",
-                "--disk {path} is in use on this machine (lsblk {path}); specify an empty disk",
-                path=path,
+                t"--disk {path} is in use on this machine (lsblk {path}); specify an empty disk",
             )
         )
     signatures = run_command("wipefs", "--no-act", "--parsable", path)
@@ -43,10 +40,8 @@ def check_disk_empty_and_unused(path: str) -> str:
         raise Refused(
             msg(
                 "new_service.disk_not_empty",
-                "--disk {path} is not empty ({contents}). If its contents are not needed on any server, erase "
-                "them with: wipefs -a {path} && dd if=/dev/zero of={path} bs=1M count=1",
-                path=path,
-                contents=contents,
+                t"--disk {path} is not empty ({contents}). If its contents are not needed on any server, erase "
+                t"them with: wipefs -a {path} && dd if=/dev/zero of={path} bs=1M count=1",
             )
         )
     return stable_name(path, number)

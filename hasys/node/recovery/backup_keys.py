@@ -71,7 +71,7 @@ def collect_keys(cluster_dir: Path, cluster_id: str) -> KeyCollection:
 
 
 def _describe_omission(path: object, reason: object) -> str:
-    return msg("backup_keys.omitted", "warning: the backup lacks {path}: {reason}", path=path, reason=reason)
+    return msg("backup_keys.omitted", t"warning: the backup lacks {path}: {reason}")
 
 
 def _is_ca_of(directory: Path, cluster_id: str) -> bool:

@@ -26,9 +26,8 @@ def check_can_be_promoted(config: NodeConfig, group: str) -> None:
         raise Refused(
             msg(
                 "local_override.database_needs_majority",
-                "{group} has a replicated PostgreSQL database, which cannot be promoted without a majority; "
-                "start another member, or run 'hasys recover'",
-                group=group,
+                t"{group} has a replicated PostgreSQL database, which cannot be promoted without a majority; "
+                t"start another member, or run 'hasys recover'",
             )
         )
 

@@ -59,12 +59,7 @@ def diagnose(situation: Situation, request: Request) -> Plan:
     elif situation.stopped_roles and start not in request.tried:
         names = ", ".join(situation.stopped_roles)
         plan.findings.append(
-            msg(
-                "recover.roles_stopped",
-                "hasys is not fully running on {node} (stopped processes: {names})",
-                node=situation.node,
-                names=names,
-            )
+            msg("recover.roles_stopped", t"hasys is not fully running on {situation.node} (stopped processes: {names})")
         )
         plan.steps.append(start)
     elif _are_sites_merging(status, request):
@@ -117,8 +112,7 @@ def _are_sites_merging(status: api.StatusResponse | None, request: Request) -> b
 def _with_last_resort(cause: str) -> str:
     return msg(
         "recover.last_resort",
-        "{cause}; if hasys cannot be repaired in time, see 'hasys recover --standalone --dry-run'",
-        cause=cause,
+        t"{cause}; if hasys cannot be repaired in time, see 'hasys recover --standalone --dry-run'",
     )
 
 
@@ -146,7 +140,7 @@ def _describe_starting_resources(group: api.GroupView) -> Iterator[str]:
 
 
 def _describe_serving(group: str, node: str) -> str:
-    return msg("recover.serving", "{group} is running on {node}", group=group, node=node)
+    return msg("recover.serving", t"{group} is running on {node}")
 
 
 class _Diagnosis:
@@ -163,7 +157,7 @@ class _Diagnosis:
         if name and not is_known and not self._request.tried:  # A remedy can delete the group.
             self._plan.obstacles.append(msg("placement.group_not_found", "group {group} does not exist", group=name))
         elif node and node not in (*self._nodes, self._situation.node, *self._situation.absent):
-            self._plan.obstacles.append(msg("placement.node_not_found", "node {node} does not exist", node=node))
+            self._plan.obstacles.append(msg("placement.node_not_found", t"node {node} does not exist"))
         elif cluster.quorum and not cluster.heir:
             busy = {record.group for record in cluster.unfinished_commands if self._handle_command(record)}
             for group in self._selected_groups() if "" not in busy else ():
@@ -252,10 +246,8 @@ class _Diagnosis:
             if group == request.group and not request.node and not has_other_work:
                 text = msg(
                     "recover.skips_quarantine",
-                    "{group}: the writes that only {node} has WILL BE LOST. To keep them, answer no, and correct the "
-                    "error above; hasys then quarantines them by itself.",
-                    group=group,
-                    node=node,
+                    t"{group}: the writes that only {node} has WILL BE LOST. To keep them, answer no, and correct the "
+                    t"error above; hasys then quarantines them by itself.",
                 )
                 risk = Risk(RiskKind.DATA_LOSS, group, node, text)
                 if not self._propose(Step(Action.SKIP_QUARANTINE, group, node, risks=(risk,))):

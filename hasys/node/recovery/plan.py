@@ -224,10 +224,7 @@ def unavoidable_loss(group: str, node: str, cause: str) -> Risk:
     """Return the warning of :func:`data_loss` for a group of which every server is on."""
     text = msg(
         "recover.unavoidable_loss",
-        "{group}: whatever clients saved that has not reached {node} WILL BE LOST ({cause}).",
-        group=group,
-        node=node,
-        cause=cause,
+        t"{group}: whatever clients saved that has not reached {node} WILL BE LOST ({cause}).",
     )
     return Risk(RiskKind.DATA_LOSS, group, node, text)
 
@@ -235,9 +232,8 @@ def unavoidable_loss(group: str, node: str, cause: str) -> Risk:
 def describe_incomplete_data(node: str) -> str:
     return msg(
         "recover.incomplete_data",
-        "the database on {node} cannot start, because its rebuild was interrupted; the data must come from another "
-        "server or from a backup",
-        node=node,
+        t"the database on {node} cannot start, because its rebuild was interrupted; the data must come from another "
+        t"server or from a backup",
     )
 
 
@@ -250,9 +246,7 @@ def list_incomplete_replicas(group: api.GroupView) -> set[str]:
 def inconsistent(group: str, node: str) -> Risk:
     text = msg(
         "recover.inconsistent",
-        "{group}: the replica on {node} is a mix of old and new files, from which the service may not start.",
-        group=group,
-        node=node,
+        t"{group}: the replica on {node} is a mix of old and new files, from which the service may not start.",
     )
     return Risk(RiskKind.INCONSISTENT, group, node, text)
 
@@ -277,8 +271,7 @@ def with_data_times(risks: Iterable[Risk], node: str, times: Mapping[str, int]) 
             return describe_data_time(node, times.get(risk.group, 0))
         return msg(
             "recover.data_time_elsewhere",
-            "To see the age of that data, run 'hasys recover --dry-run' as root on {node}.",
-            node=risk.node,
+            t"To see the age of that data, run 'hasys recover --dry-run' as root on {risk.node}.",
         )
 
     return tuple(
@@ -307,46 +300,37 @@ def describe_risks(risks: Sequence[Risk]) -> list[str]:
 def describe_step(step: Step) -> str:
     group, node = step.group, step.node
     return {
-        Action.START_HASYS: msg("recover.step_start_hasys", "start hasys on {node}", node=node),
-        Action.FINISH_COMMAND: msg("recover.step_finish", "run: {command}", command=step.command),
+        Action.START_HASYS: msg("recover.step_start_hasys", t"start hasys on {node}"),
+        Action.FINISH_COMMAND: msg("recover.step_finish", t"run: {step.command}"),
         Action.END_MAINTENANCE: msg(
             "recover.step_maintenance", "end the maintenance mode of {name}", name=group or node
         ),
-        Action.UNDRAIN: msg("recover.step_undrain", "let the drained node {node} run groups again", node=node),
-        Action.START: msg("recover.step_start", "start {group} on {node}", group=group, node=node),
-        Action.RETRY: msg("recover.step_retry", "retry {group} on {node}", group=group, node=node),
-        Action.SWITCHOVER: msg("recover.step_switchover", "move {group} to {node}", group=group, node=node),
+        Action.UNDRAIN: msg("recover.step_undrain", t"let the drained node {node} run groups again"),
+        Action.START: msg("recover.step_start", t"start {group} on {node}"),
+        Action.RETRY: msg("recover.step_retry", t"retry {group} on {node}"),
+        Action.SWITCHOVER: msg("recover.step_switchover", t"move {group} to {node}"),
         Action.CONFIRM_SITE: msg("recover.step_confirm_site", "stop waiting for the other sites"),
-        Action.CONFIRM_OFF: msg("recover.step_confirm_off", "treat {node} as powered off", node=node),
-        Action.FAILOVER: msg("recover.step_failover", "force {group} to {node}", group=group, node=node),
+        Action.CONFIRM_OFF: msg("recover.step_confirm_off", t"treat {node} as powered off"),
+        Action.FAILOVER: msg("recover.step_failover", t"force {group} to {node}"),
         Action.CONTINUE_ALONE: msg(
             "recover.step_continue_alone",
-            "let {node} run the services alone; the other machines rejoin by themselves when they return",
-            node=node,
+            t"let {node} run the services alone; the other machines rejoin by themselves when they return",
         ),
-        Action.TAKE_OVER_SITE: msg("recover.step_take_over", "let the site of {node} take over all groups", node=node),
+        Action.TAKE_OVER_SITE: msg("recover.step_take_over", t"let the site of {node} take over all groups"),
         Action.OVERRIDE_QUORUM: msg(
-            "recover.step_override",
-            "run {group} on {node} without a majority, until the next reboot",
-            group=group,
-            node=node,
+            "recover.step_override", t"run {group} on {node} without a majority, until the next reboot"
         ),
         Action.YIELD_SITE: msg(
             "recover.step_yield_site",
-            "stop the groups on the side of {node}, which then copies the data of the other side",
-            node=node,
+            t"stop the groups on the side of {node}, which then copies the data of the other side",
         ),
-        Action.CONNECT_VOLUME: msg("recover.step_connect_volume", "reconnect the volume {volume}", volume=step.volume),
+        Action.CONNECT_VOLUME: msg("recover.step_connect_volume", t"reconnect the volume {step.volume}"),
         Action.RESOLVE_VOLUME: msg(
             "recover.step_resolve_volume",
-            "save the volume {volume} of {node} in an image, and replace it with the other server's data",
-            volume=step.volume,
-            node=node,
+            t"save the volume {step.volume} of {node} in an image, and replace it with the other server's data",
         ),
         Action.SKIP_QUARANTINE: msg(
             "recover.step_skip_quarantine",
-            "let {node} follow the primary of {group} without keeping a copy of its own data",
-            group=group,
-            node=node,
+            t"let {node} follow the primary of {group} without keeping a copy of its own data",
         ),
     }[step.action]

@@ -68,9 +68,7 @@ def export_entry(entry: QuarantineEntry, target: Path, *, as_archive: bool = Fal
     """Copy the data of an entry to the absolute path ``target``, which must not exist. Raises :class:`Refused`."""
     for path in (target, target.with_name(f"{target.name}.partial")):
         if os.path.lexists(path):
-            raise Refused(
-                msg("quarantine_access.target_exists", "{path} already exists; choose another path", path=path)
-            )
+            raise Refused(msg("quarantine_access.target_exists", t"{path} already exists; choose another path"))
     if not target.parent.is_dir():
         raise Refused(
             msg(

@@ -51,19 +51,9 @@ class OverrideRequest:
     def description(self) -> str:
         """The requested action, as error messages name it."""
         return (
-            msg(
-                "local_override.start_action",
-                "starting the quorum override for {group} on {node}",
-                group=self.group,
-                node=self.node,
-            )
+            msg("local_override.start_action", t"starting the quorum override for {self.group} on {self.node}")
             if self.active
-            else msg(
-                "local_override.end_action",
-                "ending the quorum override for {group} on {node}",
-                group=self.group,
-                node=self.node,
-            )
+            else msg("local_override.end_action", t"ending the quorum override for {self.group} on {self.node}")
         )
 
 
@@ -148,32 +138,22 @@ async def _start_override(
     if is_held and database_override.end_wait_for_handover(config, request.group):
         return msg(
             "local_override.handover_skipped",
-            "{node} starts {group} without waiting for the other node",
-            node=request.node,
-            group=request.group,
+            t"{request.node} starts {request.group} without waiting for the other node",
         )
     if is_farm and (farm_instance := instance_name(request.group, request.node)) not in permitted_groups:
         await guard.start_override(farm_instance, epoch, _format_override_cause(request))
     epoch = await guard.start_override(request.group, epoch, _format_override_cause(request))
     if is_held:
-        return msg(
-            "local_override.continues_alone",
-            "{node} continues {group} without the other node",
-            node=request.node,
-            group=request.group,
-        )
+        return msg("local_override.continues_alone", t"{request.node} continues {request.group} without the other node")
     if request.group in permitted_groups:  # A farm: the other nodes no longer serve it.
         return msg(
             "local_override.farm_started",
-            "{node} serves all clients of {group} under a quorum override until quorum returns",
-            node=request.node,
-            group=request.group,
+            t"{request.node} serves all clients of {request.group} under a quorum override until quorum returns",
         )
     on_progress(
         msg(
             "local_override.recorded",
-            "quorum override recorded as epoch {epoch}; it takes effect when all earlier leases have expired",
-            epoch=epoch,
+            t"quorum override recorded as epoch {epoch}; it takes effect when all earlier leases have expired",
         )
     )
     await _poll_guard_status_until(request, guard, lambda status: _is_permitted(status, request.group))
@@ -200,7 +180,7 @@ async def _end_override(request: OverrideRequest, guard: GuardClient) -> str:
     for group in overridden:
         await guard.submit(EndOverride(group, _format_override_cause(request)))
     await _poll_guard_status_until(request, guard, lambda status: not _overridden_groups(status) & {*overridden})
-    return msg("local_override.ended", "{node} no longer runs {group}", node=request.node, group=request.group)
+    return msg("local_override.ended", t"{request.node} no longer runs {request.group}")
 
 
 def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group:
@@ -213,19 +193,14 @@ def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group
                 raise Refused(
                     msg(
                         "local_override.node_not_in_group",
-                        "{node} is not a node of {group}, according to the last known configuration",
-                        node=request.node,
-                        group=request.group,
+                        t"{request.node} is not a node of {request.group}, according to the last known configuration",
                     )
                 )
             return obj.group
     raise Refused(
         msg(
             "local_override.group_not_cached",
-            "{node} does not have the configuration of {group}: the group is not in {path}",
-            node=request.node,
-            group=request.group,
-            path=path,
+            t"{request.node} does not have the configuration of {request.group}: the group is not in {path}",
         )
     )
 

@@ -26,8 +26,7 @@ def relabel(path: str) -> int:
         raise Refused(
             msg(
                 "selinux.not_replicated",
-                "{path} is not a replicated directory on this machine; specify its path on a node, or use restorecon",
-                path=path,
+                t"{path} is not a replicated directory on this machine; specify its path on a node, or use restorecon",
             )
         )
     return len(_run_uncovered(path, ["restorecon", "-R", "-v", path]).splitlines())
@@ -46,8 +45,7 @@ def _run_uncovered(path: str, command: Sequence[str]) -> str:
         raise Refused(
             msg(
                 "quarantine_access.mount_hides_data",
-                "cannot access the data below the mount at {path}; run this command as root",
-                path=path,
+                t"cannot access the data below the mount at {path}; run this command as root",
             )
         ) from None
     if result.status:

@@ -103,8 +103,7 @@ async def _inspect_cluster(
             raise Refused(
                 msg(
                     "restore.not_automatic",
-                    "{reason}, so nothing was changed; restore each member by hand (see 'hasys help --manual backup')",
-                    reason=reason,
+                    t"{reason}, so nothing was changed; restore each member by hand (see 'hasys help --manual backup')",
                 )
             )
         others = sorted((m for m in members if m.name != config.name), key=lambda m: not m.runs_groups)
@@ -174,7 +173,6 @@ def _incomplete_error(reason: str) -> TimedOut:
     return TimedOut(
         msg(
             "restore.timed_out",
-            "the restore is incomplete, because {reason}; finish it by hand (see 'hasys help --manual backup')",
-            reason=reason,
+            t"the restore is incomplete, because {reason}; finish it by hand (see 'hasys help --manual backup')",
         )
     )

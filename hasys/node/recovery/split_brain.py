@@ -97,7 +97,7 @@ def diagnose_volume(volume: DisconnectedVolume, active: str, request: Request, p
         "recover.volume_disconnected", "{group}: the volume {volume} is no longer replicated", group=group, volume=name
     )
     if active and not (request.group or chosen):  # An operator may have disconnected it on purpose.
-        hint = msg("recover.name_group", "to repair that, run 'hasys recover {group}'", group=group)
+        hint = msg("recover.name_group", t"to repair that, run 'hasys recover {group}'")
         plan.findings.append(finding + "; " + hint)
         return False
     plan.findings.append(finding)
@@ -153,9 +153,6 @@ def _resolve(volume: DisconnectedVolume, chosen: str) -> Step:
 def _ask_for_choice(command: str, first: str, second: str) -> str:
     return msg(
         "recover.choose_side",
-        "the data of the two sides cannot be merged, so choose the one to keep: run '{command} --to {first}' or "
-        "'{command} --to {second}'",
-        command=command,
-        first=first,
-        second=second,
+        t"the data of the two sides cannot be merged, so choose the one to keep: run '{command} --to {first}' or "
+        t"'{command} --to {second}'",
     )

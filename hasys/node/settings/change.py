@@ -101,8 +101,7 @@ def _check_programs(old: NodeConfig, new: NodeConfig) -> None:
             raise Refused(
                 msg(
                     "node_settings.no_program",
-                    "{program} is not an executable program on this node; install it, or give its absolute path",
-                    program=program,
+                    t"{program} is not an executable program on this node; install it, or give its absolute path",
                 )
             )
 
@@ -112,9 +111,7 @@ def _check_listeners(old: NodeConfig, new: NodeConfig) -> None:
     for role, (address, port) in activation.listeners(new).items():
         ports.append(port)
         if ports.count(port) > 1 or port in (new.me.api_port, new.me.raft_port, new.me.lease_port):
-            raise Refused(
-                msg("node_settings.own_port", "port {port} is already used by hasys; choose another", port=port)
-            )
+            raise Refused(msg("node_settings.own_port", t"port {port} is already used by hasys; choose another"))
         if present.get(role) == (address, port):
             continue
         is_own = role in present and present[role][1] == port

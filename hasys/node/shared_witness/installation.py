@@ -110,9 +110,7 @@ def share(
         systemd_unit_installer.remove_units(other, on_progress, unit_dir)
     for name in dict.fromkeys(names):
         wait_until_served(name)
-        on_progress(
-            msg("shared_witness.added", "the shared witness serves {name}; see 'hasys witness list'", name=name)
-        )
+        on_progress(msg("shared_witness.added", t"the shared witness serves {name}; see 'hasys witness list'"))
 
 
 def wait_until_served(name: str) -> None:

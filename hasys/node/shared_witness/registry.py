@@ -78,8 +78,7 @@ class Registry:
             raise NotFound(
                 msg(
                     "shared_witness.unknown_cluster",
-                    "the shared witness has no cluster {name!r}; see 'hasys witness list'",
-                    name=name,
+                    t"the shared witness has no cluster {name!r}; see 'hasys witness list'",
                 )
             )
         return path

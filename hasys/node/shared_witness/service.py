@@ -72,7 +72,7 @@ def unregister(name: str, unit_dir: Path, on_progress: ProgressCallback) -> None
                 unit=UNIT,
             )
         )
-    on_progress(msg("shared_witness.removed", "the shared witness no longer serves {name}", name=name))
+    on_progress(msg("shared_witness.removed", t"the shared witness no longer serves {name}"))
     if not registry.links() and (unit_dir / UNIT).exists():
         if systemd.is_running():
             systemd.stop_and_disable(UNIT, [UNIT], systemd.TIMEOUT_SECONDS)

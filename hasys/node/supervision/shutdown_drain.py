@@ -60,7 +60,7 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
         result = asyncio.run(_drain_or_wait_for_fence(config, on_progress))
         on_progress(msg("hand_over.result", "hand-over: {message}", message=result))
     except HasysError as error:
-        on_progress(msg("hand_over.failed", "hand-over failed, stopping anyway: {error}", error=error))
+        on_progress(msg("hand_over.failed", t"hand-over failed, stopping anyway: {error}"))
         asyncio.run(_stop_remaining_groups(config, on_progress))
         if isinstance(error, Unavailable | Unknown):
             shutdown_record.write(config.data_dir, boot_id())
@@ -97,9 +97,9 @@ async def _stop_remaining_groups(config: NodeConfig, on_progress: ProgressCallba
         with closing(Notifier(os.environ.get("NOTIFY_SOCKET", ""))) as notifier:
             await stop_groups(config, _keep_systemd_waiting(notifier, systemd.DEFAULT_HAND_OVER_SECONDS, on_progress))
         if names := ", ".join(groups):
-            on_progress(msg("hand_over.stopped", "hand-over: no longer running: {names}", names=names))
+            on_progress(msg("hand_over.stopped", t"hand-over: no longer running: {names}"))
     except HasysError as error:
-        on_progress(msg("hand_over.stop_failed", "hand-over: the groups did not stop in order: {error}", error=error))
+        on_progress(msg("hand_over.stop_failed", t"hand-over: the groups did not stop in order: {error}"))
         return False
     return True
 
@@ -121,7 +121,7 @@ def _run_common_stop_command(stop_command: NodeCommand) -> str:
         return msg("hand_over.common_stop_timeout", "timed out after {seconds:g} s", seconds=stop_command.timeout)
     except OSError as e:
         return f"{stop_command.command[0]}: {e.strerror}"
-    return msg("hand_over.common_stop_exit", "exit status {status}", status=result.status)
+    return msg("hand_over.common_stop_exit", t"exit status {result.status}")
 
 
 async def _drain_or_wait_for_fence(config: NodeConfig, on_progress: ProgressCallback) -> str:
@@ -288,9 +288,7 @@ def _extend_shutdown_timeout(needed_seconds: float, on_progress: ProgressCallbac
     except HasysError as error:
         on_progress(
             msg(
-                "hand_over.timeout_not_extended",
-                "hand-over: a system shutdown may interrupt it after 30 min: {error}",
-                error=error,
+                "hand_over.timeout_not_extended", t"hand-over: a system shutdown may interrupt it after 30 min: {error}"
             )
         )
 

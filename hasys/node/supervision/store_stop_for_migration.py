@@ -70,6 +70,4 @@ def _stop_store_and_take_lock(lock: RoleLock, node: str) -> None:
             signaled_pid = holder.pid
             with suppress(ProcessLookupError):
                 os.kill(holder.pid, signal.SIGKILL if elapsed > KILL_AFTER_SECONDS else signal.SIGTERM)
-    raise Refused(
-        msg("store_hold.stop_timeout_on", "the store did not stop; check 'hasys node logs {node}'", node=node)
-    )
+    raise Refused(msg("store_hold.stop_timeout_on", t"the store did not stop; check 'hasys node logs {node}'"))

@@ -259,11 +259,7 @@ def run(config: NodeConfig) -> None:
     log_to_stderr(config.log.format, "telemetry", config.name)
     if config.telemetry is None:
         raise ConfigRefused(
-            msg(
-                "telemetry.not_configured",
-                "{path}: telemetry is not set; see 'hasys help monitoring'",
-                path=config.path,
-            )
+            msg("telemetry.not_configured", t"{config.path}: telemetry is not set; see 'hasys help monitoring'")
         )
     with contextlib.suppress(OSError):
         os.nice(NICE)

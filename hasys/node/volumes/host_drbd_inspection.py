@@ -156,8 +156,7 @@ def read_plan(name: str) -> VolumePlan | None:
         raise Refused(
             msg(
                 "volume_step.resource_exists",
-                "DRBD resource {name} already exists; choose another name for the volume",
-                name=name,
+                t"DRBD resource {name} already exists; choose another name for the volume",
             )
         )
     return None
@@ -204,15 +203,11 @@ def check_disk_empty_and_unused(path: str) -> tuple[str, int]:
     """
     number = devices.number_of(path)
     if not number:
-        raise Refused(msg("volume_step.not_block_device", "{path} is not a block device (lsblk lists them)", path=path))
+        raise Refused(msg("volume_step.not_block_device", t"{path} is not a block device (lsblk lists them)"))
     try:
         if devices.is_in_use(number):
             raise Refused(
-                msg(
-                    "volume_step.disk_in_use",
-                    "{path} is in use (see lsblk {path}); specify an unused device",
-                    path=path,
-                )
+                msg("volume_step.disk_in_use", t"{path} is in use (see lsblk {path}); specify an unused device")
             )
         contents = detect_contents(path)
     except OSError as e:

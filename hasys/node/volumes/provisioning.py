@@ -164,10 +164,7 @@ def _wait_for_peer(plan: VolumePlan) -> Volume:
     raise Refused(
         msg(
             "volume_step.peers_not_connected",
-            "the replicas cannot connect; allow {first} and {second} to reach each other on TCP port {port}",
-            first=first,
-            second=second,
-            port=plan.port,
+            t"the replicas cannot connect; allow {first} and {second} to reach each other on TCP port {plan.port}",
         )
     )
 

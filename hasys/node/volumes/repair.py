@@ -111,8 +111,7 @@ def back_up_replica(resource: str, device: str, directory: str, offset: int, tim
         raise Refused(
             msg(
                 "volume_step.backup_while_active",
-                "cannot back up the changes of {resource}: it is in use or connected",
-                resource=resource,
+                t"cannot back up the changes of {resource}: it is in use or connected",
             )
         )
     size, partial = volume.size * 1024, Path(directory) / f"{resource}.part"
@@ -231,9 +230,7 @@ def resync_differences(resource: str, device: str, timeout: float) -> Volume:
     """
     mount_point = find_mount_point(device)
     if not mount_point:
-        raise Refused(
-            msg("volume_step.not_mounted", "{device} is not mounted on this node; start its group first", device=device)
-        )
+        raise Refused(msg("volume_step.not_mounted", t"{device} is not mounted on this node; start its group first"))
     volumes_host.run("drbdadm", "disconnect", resource)
     with tempfile.TemporaryFile(dir=mount_point) as file:
         file.write(b"a new generation")

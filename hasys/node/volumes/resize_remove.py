@@ -73,9 +73,7 @@ def grow_file_system(resource: str, device: str) -> tuple[int, int]:
     """
     before, mount_point = volumes_host.size_of(device), provisioning.find_mount_point(device)
     if not mount_point:
-        raise Refused(
-            msg("volume_step.not_mounted", "{device} is not mounted on this node; start its group first", device=device)
-        )
+        raise Refused(msg("volume_step.not_mounted", t"{device} is not mounted on this node; start its group first"))
     volumes_host.run("drbdadm", "resize", resource, timeout=UNTIL_STALLED)
     after = volumes_host.size_of(device)
     if volumes_host.detect_contents(device) == "xfs":

@@ -180,7 +180,7 @@ class LoneHistory(ChangeSender):
         if self._recorded(name).shutdown_boot_id:
             self._reporter.record_event("NodeStopped", Ref("Node", "", name), 0, "")
         else:
-            cause = msg("node_status.unreachable_from", "unreachable from {node}", node=self._node)
+            cause = msg("node_status.unreachable_from", t"unreachable from {self._node}")
             self._reporter.record_event("NodeLost", Ref("Node", "", name), 0, cause, silence)
 
     async def _record_returns(self) -> bool:

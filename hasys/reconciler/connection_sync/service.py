@@ -153,7 +153,7 @@ class ConnectionSync:
     def _on_tickled(self, address: str, count: int) -> None:
         if (shared := self._shared.get(address)) is not None and address in self._held.keys() - self._reported:
             self._reported.add(address)
-            cause = msg("virtual_ip.tickled", "{count} TCP connection(s) to {address}", count=count, address=address)
+            cause = msg("virtual_ip.tickled", t"{count} TCP connection(s) to {address}")
             self._record_event("TickleAcksSent", shared.ref, self._held[address], cause)
 
     def _wake_senders(self) -> None:

@@ -93,7 +93,7 @@ class LocalShutdown:
             if condition.state is State.STOPPING
         )
         names = join_texts("; ", stopping) or ", ".join(pending)
-        set_prose(status, message=names and msg("local_shutdown.stopping", "stopping {names}", names=names))
+        set_prose(status, message=names and msg("local_shutdown.stopping", t"stopping {names}"))
         return status
 
     def _has_ended(self, name: str) -> bool:

@@ -315,14 +315,14 @@ class GroupReconciler:
         """
         runner = self._runners.get(name)
         if runner is None or runner.stopping or not runner.started:
-            raise TemporaryError(msg("agent.resource_not_running", "{name} is not running on this node", name=name))
+            raise TemporaryError(msg("agent.resource_not_running", t"{name} is not running on this node"))
         if self._context.get_supervision(self.name) is not Supervision.NORMAL:
             raise TemporaryError(
                 msg("agent.restart_suspended", "restarts are suspended for maintenance or a package upgrade")
             )
         runner.stop(force=False)
         self._context.wake(self.name)
-        return msg("agent.resource_restarting", "restarting {name}", name=name)
+        return msg("agent.resource_restarting", t"restarting {name}")
 
     async def restart_in_place(self, only: str = "") -> str:
         """Restart the programs, or the resource ``only`` and its dependents, and describe the result.
@@ -468,7 +468,7 @@ class GroupReconciler:
             return msg("adoption.fenced", "the guard has fenced {group}", group=self.name)
         for name, runner in self._runners.items():
             if not runner.adopted:
-                return msg("agent.resource_not_running", "{name} is not running on this node", name=name)
+                return msg("agent.resource_not_running", t"{name} is not running on this node")
             if runner.driver.condition.state is State.FAILED:
                 return concat(name, ": ", runner.driver.condition.message)
         return ""

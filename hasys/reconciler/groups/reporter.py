@@ -155,11 +155,7 @@ class GroupReporter:
         previous, self._commit_wait_phase = self._commit_wait_phase, phase
         if previous is None or (phase == Phase.RUNNING and previous != phase):
             self._is_interrupted = True
-            cause = msg(
-                "agent.commits_waiting",
-                "commits on {resource} are waiting for a synchronous standby",
-                resource=resource,
-            )
+            cause = msg("agent.commits_waiting", t"commits on {resource} are waiting for a synchronous standby")
             self._context.reporter.record_event(
                 "GroupInterrupted", Ref("Group", "", self._group), epoch, cause, anyio.current_time() - since
             )
@@ -185,9 +181,7 @@ class GroupReporter:
 
         It can restart only at a later epoch.
         """
-        cause = msg(
-            "agent.epoch_fenced", "the guard fenced epoch {epoch}: the lease expired or was revoked", epoch=epoch
-        )
+        cause = msg("agent.epoch_fenced", t"the guard fenced epoch {epoch}: the lease expired or was revoked")
         if self._fenced_epoch != epoch:
             self._fenced_epoch = epoch
             self._context.reporter.record_event("Fenced", Ref("Group", "", self._group), epoch, cause)

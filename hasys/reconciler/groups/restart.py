@@ -74,7 +74,7 @@ class InPlaceRestart:
             stalled = anyio.current_time() - progressed_at
             for name, runner in stopping.items() if stalled > self._stop_timeout else ():
                 if stalled > 2 * self._stop_timeout:
-                    raise _with_cause(msg("restart.stop_failed", "{name} does not stop", name=name), runner)
+                    raise _with_cause(msg("restart.stop_failed", t"{name} does not stop"), runner)
                 runner.stop(force=True)
 
     async def _wait_for_start(self, names: Sequence[str]) -> list[Refused]:
@@ -97,7 +97,7 @@ class InPlaceRestart:
 
 
 def _start_failure(name: str, runner: ResourceRunner) -> Refused:
-    return _with_cause(msg("restart.start_failed", "{name} did not start again", name=name), runner)
+    return _with_cause(msg("restart.start_failed", t"{name} did not start again"), runner)
 
 
 def _with_cause(text: str, runner: ResourceRunner) -> Refused:

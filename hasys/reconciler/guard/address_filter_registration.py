@@ -99,10 +99,7 @@ class AddressRegistrar:
             return ""
         return msg(
             "agent.address_is_native",
-            "{address} is this server's own address on {interface}; give {name} an unused address",
-            address=address,
-            interface=interface,
-            name=resource.metadata.name,
+            t"{address} is this server's own address on {interface}; give {resource.metadata.name} an unused address",
         )
 
 

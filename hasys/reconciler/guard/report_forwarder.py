@@ -96,13 +96,7 @@ class GuardReporter(ChangeSender):
             return report
         return replace(
             report,
-            cause=msg(
-                "agent.split_brain_record",
-                "{cause}; a record of what ran is in {path} on {node}",
-                cause=report.cause,
-                path=path,
-                node=self._node,
-            ),
+            cause=msg("agent.split_brain_record", t"{report.cause}; a record of what ran is in {path} on {self._node}"),
         )
 
     def _build_quorum_override_event(self, report: OverrideReport) -> pb.Event:

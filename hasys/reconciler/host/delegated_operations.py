@@ -168,11 +168,7 @@ class CommandExecutor:
             )
         if drilled_groups(spec):
             return _build_result(
-                msg(
-                    "agent.drill_agent_exited",
-                    "the drill was interrupted because the agent on {node} exited",
-                    node=self._node,
-                )
+                msg("agent.drill_agent_exited", t"the drill was interrupted because the agent on {self._node} exited")
             )
         return _build_result(
             msg("agent.operation_result_unknown", "the agent exited during the operation; the result is unknown")

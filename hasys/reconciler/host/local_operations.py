@@ -234,4 +234,4 @@ def _quorum_returned() -> Refused:
 
 
 def _stopped(group: str) -> Refused:
-    return Refused(msg("local_operation.stopped", "{group} is stopped; run 'hasys start {group}'", group=group))
+    return Refused(msg("local_operation.stopped", t"{group} is stopped; run 'hasys start {group}'"))

@@ -68,8 +68,7 @@ class RebootHandler(ChangeSender):
             self._on_failure(
                 msg(
                     "agent.reboot_not_allowed",
-                    "reboots are not enabled; run 'hasys config set {node} reboot=true'",
-                    node=self._node,
+                    t"reboots are not enabled; run 'hasys config set {self._node} reboot=true'",
                 )
             )
             return

@@ -131,9 +131,7 @@ class FactReporter:
     def _fail(self, cause: str) -> float:
         """Stop confirming the last facts, record the cause, and return the pause before the next attempt."""
         self._reports, self._inputs = {}, None
-        return self._checks.fail(
-            _CHECK, msg("comparison.stopped", "the comparison of nodes has stopped: {cause}", cause=cause)
-        )
+        return self._checks.fail(_CHECK, msg("comparison.stopped", t"the comparison of nodes has stopped: {cause}"))
 
     async def report(self, *, is_demanded: bool = False, rereads: bool = False) -> bool:
         """Collect the facts if anything has changed, and send what the leader lacks. Raise ``HasysError``.

@@ -102,4 +102,4 @@ async def _ask(stream: ByteStream, node: str, request: Mapping[str, object], tim
 
 
 def _no_answer(node: str) -> TemporaryError:
-    return TemporaryError(msg("quiesce.no_answer", "the agent on {node} does not answer", node=node))
+    return TemporaryError(msg("quiesce.no_answer", t"the agent on {node} does not answer"))

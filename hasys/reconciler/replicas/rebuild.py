@@ -26,9 +26,7 @@ async def rebuild_replicas(request: RebuildRequest, node: str, services: NodeSer
             break
     has_directories = directories is not None and directories.has_replica(request.group)
     if len(replicas) < len(request.databases) or (request.directories and not has_directories):
-        raise Refused(
-            msg("replica_rebuild.no_replica", "{node} has no such replica of {group}", node=node, group=request.group)
-        )
+        raise Refused(msg("replica_rebuild.no_replica", t"{node} has no such replica of {request.group}"))
     if request.directories:
         await services[DIRECTORY_REPLICAS].rebuild_replica(request.group)
     for replica in replicas:

@@ -277,9 +277,7 @@ class TwoNodeRecordKeeper:
             raise Refused(
                 msg(
                     "replica_record.outdated",
-                    "the replica on {node} may be older than the replica on {primary}",
-                    node=self._node,
-                    primary=record.primary,
+                    t"the replica on {self._node} may be older than the replica on {record.primary}",
                 )
             )
 
@@ -330,10 +328,8 @@ class TwoNodeRecordKeeper:
             on_wait(
                 msg(
                     "replica_record.handover_pending",
-                    "the other node has not handed the data over; start that node, or make sure that it is "
-                    "powered off and run 'hasys failover {group} --force --to {node}'",
-                    group=self._group,
-                    node=self._node,
+                    t"the other node has not handed the data over; start that node, or make sure that it is "
+                    t"powered off and run 'hasys failover {self._group} --force --to {self._node}'",
                 )
             )
             return False

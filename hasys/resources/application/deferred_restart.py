@@ -16,9 +16,9 @@ def explain_deferral(driver: Driver, result: ServiceExit) -> str:
     """Return why a service that ended with ``result`` must not be restarted now, or "" if it may be."""
     supervision = driver.context.get_supervision()
     if supervision is Supervision.MAINTENANCE:
-        return msg("restart_deferral.maintenance", "{cause}; waiting for the end of maintenance", cause=result.cause)
+        return msg("restart_deferral.maintenance", t"{result.cause}; waiting for the end of maintenance")
     if supervision is Supervision.PACKAGE_UPGRADE and result.may_be_intended:
-        return msg("restart_deferral.upgrade", "{cause}; waiting for the package upgrade to finish", cause=result.cause)
+        return msg("restart_deferral.upgrade", t"{result.cause}; waiting for the package upgrade to finish")
     return ""
 
 

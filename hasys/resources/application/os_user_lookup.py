@@ -48,7 +48,7 @@ class AccountCache:
         except KeyError:  # A source that is down may also deny that the user exists.
             if user not in self._accounts:
                 raise PermanentError(
-                    msg("application.user_not_found", "user {user} does not exist on this node", user=user)
+                    msg("application.user_not_found", t"user {user} does not exist on this node")
                 ) from None
         else:
             self._accounts[user] = account

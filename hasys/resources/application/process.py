@@ -314,8 +314,7 @@ def _check_executable(command: CommandSpec) -> None:
         raise PermanentError(
             msg(
                 "application.working_directory_missing",
-                "working directory {directory} does not exist on this node",
-                directory=command.directory,
+                t"working directory {command.directory} does not exist on this node",
             )
         )
     name = command.argv[0]
@@ -325,15 +324,11 @@ def _check_executable(command: CommandSpec) -> None:
         raise PermanentError(
             msg(
                 "application.command_not_in_path",
-                "command {name} was not found in {path} on this node; use its absolute path, or set PATH in env",
-                name=name,
-                path=path,
+                t"command {name} was not found in {path} on this node; use its absolute path, or set PATH in env",
             )
         )
     if not os.path.exists(executable):
-        raise PermanentError(
-            msg("application.command_missing", "command {name} does not exist on this node", name=name)
-        )
+        raise PermanentError(msg("application.command_missing", t"command {name} does not exist on this node"))
     if not os.access(executable, os.X_OK):
         raise PermanentError(
             msg("application.command_not_executable", "command {path} is not executable", path=executable)
@@ -354,8 +349,7 @@ def _check_interpreter(script: str) -> None:
         raise PermanentError(
             msg(
                 "application.script_crlf",
-                "{script} has Windows line endings; convert them with sed -i 's/\\r$//' {script}",
-                script=script,
+                t"{script} has Windows line endings; convert them with sed -i 's/\\r$//' {script}",
             )
         )
     interpreter = os.fsdecode(first_line[2:].split(maxsplit=1)[0]) if first_line[2:].strip() else "/bin/sh"
@@ -363,9 +357,7 @@ def _check_interpreter(script: str) -> None:
         raise PermanentError(
             msg(
                 "application.interpreter_missing",
-                "{script} needs the interpreter {interpreter}, which does not exist on this node",
-                script=script,
-                interpreter=interpreter,
+                t"{script} needs the interpreter {interpreter}, which does not exist on this node",
             )
         )
 

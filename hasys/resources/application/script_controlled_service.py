@@ -79,7 +79,7 @@ NO_STATUS_SCRIPT = _ScriptFailure("", None, is_starting=False)
 
 
 def _starting_message(failure: _ScriptFailure) -> str:
-    return msg("application.still_starting", "waiting for the service to become ready ({cause})", cause=failure.cause)
+    return msg("application.still_starting", t"waiting for the service to become ready ({failure.cause})")
 
 
 class ScriptedService(Service):
@@ -150,8 +150,7 @@ class ScriptedService(Service):
                 raise StartFailed(
                     msg(
                         "application.start_script_must_exit",
-                        "{cause}; the script must exit once the service is running",
-                        cause=failure.cause,
+                        t"{failure.cause}; the script must exit once the service is running",
                     )
                 )
             self._record_failed_start(clean)
@@ -294,11 +293,7 @@ class ScriptedService(Service):
         ):
             return ""
         raise TemporaryError(
-            msg(
-                "application.no_other_stop_method",
-                "{cause}; there is no other way to stop the service",
-                cause=failure.cause,
-            )
+            msg("application.no_other_stop_method", t"{failure.cause}; there is no other way to stop the service")
         )
 
     async def _wait_for_shutdown(self, timeout: float) -> None:

@@ -185,9 +185,7 @@ class ConfigFileDriver(Driver):
                 "ConfigFileReplaced",
                 msg(
                     "config_file.local_edit_backed_up",
-                    "{path} was edited on this node; the edited version is saved as {backup}",
-                    path=self._spec.path,
-                    backup=backup,
+                    t"{self._spec.path} was edited on this node; the edited version is saved as {backup}",
                 )
                 if backup_cause is _EDITED
                 else msg(

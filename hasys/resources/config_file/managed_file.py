@@ -125,7 +125,7 @@ class ManagedFile:
             with open(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
                 info = os.fstat(file.fileno())
                 if not stat.S_ISREG(info.st_mode):
-                    raise PermanentError(msg("config_file.not_regular_file", "{path} is not a regular file", path=path))
+                    raise PermanentError(msg("config_file.not_regular_file", t"{path} is not a regular file"))
                 content = file.read(MAX_FILE_BYTES + 1)
                 written, history = (_read_xattr(file.fileno(), name) for name in (DIGEST_XATTR, HISTORY_XATTR))
         except FileNotFoundError:

@@ -140,9 +140,7 @@ def _alias_error(server: str, name: str) -> DnsError:
     return DnsError(
         msg(
             "dns_name.is_alias",
-            "{name} is an alias (CNAME) on {server}; delete that record, or use the name of its target",
-            name=name,
-            server=server,
+            t"{name} is an alias (CNAME) on {server}; delete that record, or use the name of its target",
         )
     )
 
@@ -166,10 +164,10 @@ def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
     if _CLOCK_SKEW.search(output):
         raise DnsError(concat(server, ": ", _CLOCK_SKEW_MESSAGE))
     if _UNVERIFIED.search(output):
-        raise DnsError(msg("dns_name.query_key_unknown", "DNS server {server} does not know the key", server=server))
+        raise DnsError(msg("dns_name.query_key_unknown", t"DNS server {server} does not know the key"))
     answers = re.split(r"^(?=;; ->>HEADER<<-)", output, flags=re.M)[1:]
     if len(answers) != len(_QUERY_TYPES):
-        raise DnsError(msg("dns_name.query_no_response", "DNS server {server} does not respond", server=server))
+        raise DnsError(msg("dns_name.query_no_response", t"DNS server {server} does not respond"))
     zone, values, aliases, existing = "", dict[str, list[str]](), set[str](), set[str]()
     for rtype, answer in zip(_QUERY_TYPES, answers, strict=True):
         status, flags = _STATUS.search(answer), _FLAGS.search(answer)
@@ -177,30 +175,17 @@ def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
             raise DnsError(
                 msg(
                     "dns_name.query_refused",
-                    "DNS server {server} is not authoritative for {name}, or refuses queries from this node",
-                    server=server,
-                    name=name,
+                    t"DNS server {server} is not authoritative for {name}, or refuses queries from this node",
                 )
             )
         if status is None or status[1] not in ("NOERROR", "NXDOMAIN"):
             raise DnsError(
                 msg("dns_name.query_failed", "DNS server {server} returned {rcode}", server=server, rcode=status[1])
                 if status
-                else msg(
-                    "dns_name.invalid_response",
-                    "dig cannot parse the response of DNS server {server}",
-                    server=server,
-                )
+                else msg("dns_name.invalid_response", t"dig cannot parse the response of DNS server {server}")
             )
         if flags is None or "aa" not in flags[1].split():
-            raise DnsError(
-                msg(
-                    "dns_name.zone_missing",
-                    "DNS server {server} is not authoritative for {name}",
-                    server=server,
-                    name=name,
-                )
-            )
+            raise DnsError(msg("dns_name.zone_missing", t"DNS server {server} is not authoritative for {name}"))
         records = [
             (owner.rstrip(".").lower(), record_type, data.strip())
             for owner, record_type, data in _RECORD.findall(answer)
@@ -218,11 +203,7 @@ def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
     if is_alias and not may_be_wildcard:
         raise _alias_error(server, name)
     if not zone and not is_alias:
-        raise DnsError(
-            msg(
-                "dns_name.zone_missing", "DNS server {server} is not authoritative for {name}", server=server, name=name
-            )
-        )
+        raise DnsError(msg("dns_name.zone_missing", t"DNS server {server} is not authoritative for {name}"))
     return NameRecords(zone, {rtype: values[rtype] for rtype in ("A", "AAAA")}, owner_texts, may_be_wildcard, is_alias)
 
 

@@ -86,17 +86,12 @@ def _refusal_message(server: str, name: str, result: int) -> str:
     if result == packets.NAME_IN_USE:
         return msg(
             "netbios.registered_to_other",
-            "the WINS server {server} has {name} registered to another host; rename that host, or delete its static "
-            "record",
-            server=server,
-            name=name,
+            t"the WINS server {server} has {name} registered to another host; rename that host, or delete its static "
+            t"record",
         )
     return msg(
         "netbios.registration_refused",
-        "the WINS server {server} refused to register {name} (result code {result}); see its log",
-        server=server,
-        name=name,
-        result=result,
+        t"the WINS server {server} refused to register {name} (result code {result}); see its log",
     )
 
 
@@ -131,8 +126,7 @@ async def _call_server(source: str, server: str, request: bytes) -> Packet:
         raise NetbiosError(
             msg(
                 "netbios.server_unreachable",
-                "the WINS server {server} does not respond; check that it runs and that UDP port 137 is open",
-                server=server,
+                t"the WINS server {server} does not respond; check that it runs and that UDP port 137 is open",
             )
         )
     return response

@@ -85,4 +85,4 @@ def _reset_source(address: str) -> None:
 
 def build_stop_error(cause: str) -> TemporaryError:
     """Return the error for a stop that has failed, and that killing the processes cannot replace."""
-    return TemporaryError(msg("ocf.may_be_active", "{cause}; the resource may still be active", cause=cause))
+    return TemporaryError(msg("ocf.may_be_active", t"{cause}; the resource may still be active"))

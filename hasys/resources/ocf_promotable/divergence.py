@@ -125,9 +125,7 @@ class DivergedData:
         return TemporaryError(
             msg(
                 "promotable.held_for_quarantine",
-                "it may have writes that the new primary lacks, and does not follow it until they are quarantined: "
-                "{error}; to give them up instead, run 'hasys recover {group}'",
-                error=error,
-                group=self._service.ref.group,
+                t"it may have writes that the new primary lacks, and does not follow it until they are quarantined: "
+                t"{error}; to give them up instead, run 'hasys recover {self._service.ref.group}'",
             )
         )

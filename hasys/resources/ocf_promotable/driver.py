@@ -350,17 +350,12 @@ class PromotableDriver(Driver):
                 break
             if anyio.current_time() >= deadline and self._is_last_primary_ready:
                 raise PermanentError(
-                    msg(
-                        "promotable.not_applied", "the received writes were not applied in time on {cause}", cause=cause
-                    )
+                    msg("promotable.not_applied", t"the received writes were not applied in time on {cause}")
                 )
             message = msg(
                 "promotable.waiting_until_applied",
-                "waiting until the received writes are applied on {cause}; to give them up, run "
-                "'hasys failover {group} --force --accept-loss --to {node}'",
-                cause=cause,
-                group=self.context.instance.group,
-                node=self._node,
+                t"waiting until the received writes are applied on {cause}; to give them up, run "
+                t"'hasys failover {self.context.instance.group} --force --accept-loss --to {self._node}'",
             )
             if obstacle or anyio.current_time() >= quiet_until:
                 self.set_state(State.STARTING, message)

@@ -258,9 +258,7 @@ class Follower:
             return False
         # The previous primary is leaving or faulty, so a Standby that lags is better than none.
         if group.holder in ("", self._node):
-            cause = msg(
-                "promotable.last_writes_missing", "it has not received the last writes of {node}", node=demotion.node
-            )
+            cause = msg("promotable.last_writes_missing", t"it has not received the last writes of {demotion.node}")
             self._services.record_event("CommitsGivenUp", self._service.ref, 0, cause)
             await self._state.change(mark_writes_given_up(demotion.node))
         return True

@@ -243,11 +243,4 @@ class Client:
             if result.status == 0:
                 return ReplicaStatus(columns)
             cause = last_line(result.stderr)
-        raise TemporaryError(
-            msg(
-                "promotable.query_failed",
-                "cannot read the replication state of {host}: {cause}",
-                host=host,
-                cause=cause,
-            )
-        )
+        raise TemporaryError(msg("promotable.query_failed", t"cannot read the replication state of {host}: {cause}"))

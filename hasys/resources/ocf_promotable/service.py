@@ -214,7 +214,7 @@ class PromotableService:
         """
         if not (await ActionRunner(self.resource, self._paths).load(needs_secrets=True)).is_promotable:
             agent = self.resource.spec.agent
-            raise PermanentError(msg("promotable.agent_not_promotable", "{agent} has no promote action", agent=agent))
+            raise PermanentError(msg("promotable.agent_not_promotable", t"{agent} has no promote action"))
 
     async def timeout_of(self, action: str) -> float:
         return action_timeout(self.resource.spec, await self.load_metadata(), action)
@@ -408,4 +408,4 @@ def _move_processes(source: Cgroup, target: Cgroup) -> None:
                 continue
             except OSError as error:
                 raise TemporaryError(f"{target.procs_file}: {error.strerror}") from None
-    raise TemporaryError(msg("promotable.processes_remain", "cannot move all processes from {path}", path=source.path))
+    raise TemporaryError(msg("promotable.processes_remain", t"cannot move all processes from {source.path}"))

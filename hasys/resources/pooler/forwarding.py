@@ -232,7 +232,7 @@ class ForwardingController:
         paused_at, self._paused_at, self._served = self._paused_at, None, primary
         await self._console.resume()
         if paused_at is not None:
-            cause = msg("pooler.resumed", "forwarding the held clients to {node}", node=primary.server.node)
+            cause = msg("pooler.resumed", t"forwarding the held clients to {primary.server.node}")
             self._record_event("PoolerResumed", cause, anyio.current_time() - paused_at)
 
     def _get_primary(self) -> Primary | None:

@@ -133,9 +133,8 @@ def find_cluster(
         raise PermanentError(
             msg(
                 "postgresql.invalid_cluster_name",
-                "invalid cluster {name!r}; use VERSION/NAME as shown by pg_lsclusters, or the path of the data "
-                "directory",
-                name=name,
+                t"invalid cluster {name!r}; use VERSION/NAME as shown by pg_lsclusters, or the path of the data "
+                t"directory",
             )
         )
     if version < MIN_VERSION:

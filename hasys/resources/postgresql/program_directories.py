@@ -47,11 +47,8 @@ def find_bin_dir(version: int, preferred: Iterable[Path] = ()) -> Path:
     raise PermanentError(
         msg(
             "postgresql.not_installed",
-            "PostgreSQL {version} is not installed on this node; install its server package, or link its program "
-            "directory: 'mkdir -p {parent} && ln -s DIRECTORY {link}'",
-            version=version,
-            parent=link.parent,
-            link=link,
+            t"PostgreSQL {version} is not installed on this node; install its server package, or link its program "
+            t"directory: 'mkdir -p {link.parent} && ln -s DIRECTORY {link}'",
         )
     )
 

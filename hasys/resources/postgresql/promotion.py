@@ -225,7 +225,7 @@ class PrimaryRole:
         context = self._context
         await context.server.wait_until_ready(
             lambda activity: context.set_state(
-                ReplicaState.STARTING, msg("postgresql.in_recovery", "in recovery: {activity}", activity=activity)
+                ReplicaState.STARTING, msg("postgresql.in_recovery", t"in recovery: {activity}")
             )
         )
         await ensure_login(context, hosts)

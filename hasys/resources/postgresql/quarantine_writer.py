@@ -49,8 +49,7 @@ class QuarantineWriter:
         if copy.pages:
             reason = msg(
                 "postgresql.quarantine_partial",
-                "{reason}; for lack of space, the largest tables have only their changed pages",
-                reason=reason,
+                t"{reason}; for lack of space, the largest tables have only their changed pages",
             )
         with self._new_entry(self.cluster.data, reason, copy.size) as location:
             copy.create(location)

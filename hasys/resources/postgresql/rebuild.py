@@ -59,7 +59,7 @@ async def _rebuild(context: ReplicaContext, store: ReplicaRecordStore, peer: Pee
         await former_primary_wal_archiver.archive_pending_wal(context, primary)
     await cluster.threads.run(_quarantine_all_data, context, marker)
     if error := await rewind_and_clone.clone(context, peer, primary, _REASON):
-        raise TemporaryError(msg("postgresql.base_backup_retry", "{error}; restarting the base backup", error=error))
+        raise TemporaryError(msg("postgresql.base_backup_retry", t"{error}; restarting the base backup"))
     await cluster.threads.run(control_data.record_rebuild_success, cluster, primary.timeline)
     context.set_state(ReplicaState.STARTING)
 

@@ -35,10 +35,8 @@ def check_removable(cluster: PostgresCluster, required: Sequence[str]) -> None:
                 raise PermanentError(
                     msg(
                         "postgresql.clone_target_not_empty",
-                        "{path} is not part of this replica, and a base backup requires {directory} to be "
-                        "empty; move it elsewhere",
-                        path=path,
-                        directory=directory,
+                        t"{path} is not part of this replica, and a base backup requires {directory} to be "
+                        t"empty; move it elsewhere",
                     )
                 )
 

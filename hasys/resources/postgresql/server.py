@@ -266,7 +266,7 @@ class PostgresServer:
                 result = await self.wait_for_exit()
                 self.check_limits = True
                 raise StartFailed(
-                    msg("postgresql.start_failed", "PostgreSQL failed to start: {cause}", cause=result.cause),
+                    msg("postgresql.start_failed", t"PostgreSQL failed to start: {result.cause}"),
                     result.code,
                 )
             if anyio.current_time() >= deadline:

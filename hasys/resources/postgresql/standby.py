@@ -484,7 +484,7 @@ class StandbyRole:
         if error:
             context.set_state(
                 ReplicaState.COPYING,
-                msg("postgresql.base_backup_retry", "{error}; restarting the base backup", error=error),
+                msg("postgresql.base_backup_retry", t"{error}; restarting the base backup"),
             )
             await anyio.sleep(RECHECK_SECONDS)
             return
@@ -688,9 +688,7 @@ class StandbyRole:
     def _on_recovery_activity(self, activity: str) -> None:
         if activity != self._recovery_activity[0]:
             self._recovery_activity = activity, anyio.current_time()
-        self._context.set_state(
-            ReplicaState.STARTING, msg("postgresql.in_recovery", "in recovery: {activity}", activity=activity)
-        )
+        self._context.set_state(ReplicaState.STARTING, msg("postgresql.in_recovery", t"in recovery: {activity}"))
 
     def _awaited_wal_segment_start(self, segment_size: int) -> int:
         """Return the start of the WAL segment for which the recovery has been waiting for a while, or 0."""

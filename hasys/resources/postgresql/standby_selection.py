@@ -164,8 +164,6 @@ def describe_drop(node: str, previous: StandbySet, cause: str) -> str:
     if previous == quorum_of([node]):
         return msg(
             "postgresql.synchronous_standby_dropped",
-            "{node} is no longer the synchronous standby and cannot take over: {cause}",
-            node=node,
-            cause=cause,
+            t"{node} is no longer the synchronous standby and cannot take over: {cause}",
         )
-    return msg("postgresql.standby_dropped", "{node} can no longer take over: {cause}", node=node, cause=cause)
+    return msg("postgresql.standby_dropped", t"{node} can no longer take over: {cause}")

@@ -442,7 +442,7 @@ class SyncReplication:
         if not had_standbys:
             self._context.record_event(
                 "PartnerDropped",
-                msg("postgresql.no_standby_can_take_over", "no standby can take over: {cause}", cause=cause),
+                msg("postgresql.no_standby_can_take_over", t"no standby can take over: {cause}"),
             )
         await restore_managed_precedence(self._context.server, self._context.settings)
         await self._continue_without_standby()

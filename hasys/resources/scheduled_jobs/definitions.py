@@ -85,9 +85,7 @@ def _find_owner(user: str) -> tuple[int, int]:
     try:
         account = name_service.find_user(user)
     except KeyError:
-        raise Refused(
-            msg("jobs.user_missing", "user {user} has a job, but does not exist; create it", user=user)
-        ) from None
+        raise Refused(msg("jobs.user_missing", t"user {user} has a job, but does not exist; create it")) from None
     with suppress(KeyError):  # Only Debian has this group.
         return account.pw_uid, name_service.find_group("crontab").gr_gid
     return account.pw_uid, account.pw_gid

@@ -218,4 +218,4 @@ class ScheduledJobsDriver(Driver):
 
 
 def _describe_failure(error: Exception) -> str:
-    return msg("jobs.cannot_run", "the scheduled jobs cannot run: {error}", error=error)
+    return msg("jobs.cannot_run", t"the scheduled jobs cannot run: {error}")

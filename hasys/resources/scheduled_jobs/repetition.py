@@ -29,7 +29,7 @@ def start_run(machine: Machine, group: str, name: str, *, dry_run: bool) -> str:
     if activity is None:
         raise Refused(names.describe_closed_gate(group))
     if job.name in runs.name_runs(machine, group, activity):
-        raise Refused(msg("jobs.already_running", "{name} is already running", name=name))
+        raise Refused(msg("jobs.already_running", t"{name} is already running"))
     if dry_run:
         return unit
     if job.units or job.is_rotation:

@@ -232,8 +232,7 @@ class SystemdService(Service):
             raise StartFailed(
                 msg(
                     "systemd_unit.condition_failed",
-                    "{unit} was not started because one of its Condition...= checks failed on this node",
-                    unit=self._unit,
+                    t"{self._unit} was not started because one of its Condition...= checks failed on this node",
                 )
             )
         await self._record_unit_cgroup(status)
@@ -284,8 +283,7 @@ class SystemdService(Service):
             "ForeignStart",
             msg(
                 "systemd_unit.started_on_standby",
-                "{unit} was started while this node was a Standby, so it is restarted with the current data",
-                unit=self._unit,
+                t"{self._unit} was started while this node was a Standby, so it is restarted with the current data",
             ),
         )
         await self._stop_via_systemd(force=True)
@@ -544,9 +542,7 @@ class SystemdService(Service):
             await signal_and_wait_for_exit(self.paths.cgroup, signal.SIGKILL, DEFAULT_GRACE_SECONDS)
         if self.paths.cgroup.is_populated():
             self.paths.cgroup.kill()
-            raise TemporaryError(
-                msg("systemd_unit.processes_remain", "processes of {unit} are still running", unit=self._unit)
-            )
+            raise TemporaryError(msg("systemd_unit.processes_remain", t"processes of {self._unit} are still running"))
         self._allow_start()
         self.paths.delete_record()
         # A package hook that has run during the stop has found the record, and left the unit startable.

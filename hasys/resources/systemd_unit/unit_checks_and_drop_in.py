@@ -42,9 +42,8 @@ def find_obstacle(unit: str, status: UnitStatus, generator_link: Path | None) ->
     if status["Type"] == "oneshot" and status["RemainAfterExit"] == "no":
         return msg(
             "systemd_unit.oneshot",
-            "{unit} exits when it is done and leaves nothing to supervise (Type=oneshot); use a Command "
-            "resource, or set RemainAfterExit=yes",
-            unit=unit,
+            t"{unit} exits when it is done and leaves nothing to supervise (Type=oneshot); use a Command "
+            t"resource, or set RemainAfterExit=yes",
         )
     return ""
 
@@ -56,11 +55,11 @@ def is_enabled(status: UnitStatus) -> bool:
 
 def _load_state_advice(unit: str, load_state: str) -> str:
     if load_state == "masked":
-        return msg("systemd_unit.advice_unmask", "run 'systemctl unmask {unit}'", unit=unit)
+        return msg("systemd_unit.advice_unmask", t"run 'systemctl unmask {unit}'")
     if load_state == "bad-setting":
-        return msg("systemd_unit.advice_verify", "run 'systemd-analyze verify {unit}' to find the error", unit=unit)
+        return msg("systemd_unit.advice_verify", t"run 'systemd-analyze verify {unit}' to find the error")
     if load_state == "error":
-        return msg("systemd_unit.advice_status", "run 'systemctl status {unit}' for details", unit=unit)
+        return msg("systemd_unit.advice_status", t"run 'systemctl status {unit}' for details")
     return msg("systemd_unit.advice_install", "install the unit")
 
 

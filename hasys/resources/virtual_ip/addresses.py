@@ -67,11 +67,9 @@ class _AddressWrite:
         """Describe the write as an action that can follow "cannot" in a message."""
         address, interface = self.assigned.address, self.assigned.interface
         return (
-            msg("virtual_ip.action_add", "add {address} to {interface}", address=address, interface=interface)
+            msg("virtual_ip.action_add", t"add {address} to {interface}")
             if self.present
-            else msg(
-                "virtual_ip.action_remove", "remove {address} from {interface}", address=address, interface=interface
-            )
+            else msg("virtual_ip.action_remove", t"remove {address} from {interface}")
         )
 
 
@@ -161,11 +159,7 @@ class AddressTable:
         With a ``bgp_metric``, also add the route that a BGP daemon exports. :meth:`remove` deletes that route.
         """
         if assigned.interface not in self._links:
-            raise TemporaryError(
-                msg(
-                    "virtual_ip.interface_missing", "interface {interface} does not exist", interface=assigned.interface
-                )
-            )
+            raise TemporaryError(msg("virtual_ip.interface_missing", t"interface {assigned.interface} does not exist"))
         await self._submit_write_and_wait(_AddressWrite(assigned, present=True, bgp_metric=bgp_metric))
 
     async def remove(self, assigned: AssignedAddress, *, reset_connections: bool = False) -> None:

@@ -313,13 +313,7 @@ class VirtualIPDriver(Driver):
             self._reported_claim = mac, now
             self.context.record_event(
                 "AddressTaken",
-                msg(
-                    "virtual_ip.address_claimed",
-                    "{mac} on {interface} claims {address}",
-                    mac=mac,
-                    interface=self.desired.interface,
-                    address=self.desired.address,
-                ),
+                msg("virtual_ip.address_claimed", t"{mac} on {self.desired.interface} claims {self.desired.address}"),
             )
 
 
@@ -343,20 +337,11 @@ def link_warning(link: Link | None) -> str:
 
 def record_foreign_address(context: DriverContext, assigned: AssignedAddress) -> None:
     message = msg(
-        "virtual_ip.foreign_address",
-        "{address}/{prefix} was assigned to {interface}",
-        address=assigned.address,
-        prefix=assigned.prefix,
-        interface=assigned.interface,
+        "virtual_ip.foreign_address", t"{assigned.address}/{assigned.prefix} was assigned to {assigned.interface}"
     )
     context.record_event("ForeignAddressRemoved", message)
 
 
 def record_missing_address(context: DriverContext, desired: AssignedAddress) -> None:
-    message = msg(
-        "virtual_ip.address_was_missing",
-        "{address} was missing from {interface}",
-        address=desired.address,
-        interface=desired.interface,
-    )
+    message = msg("virtual_ip.address_was_missing", t"{desired.address} was missing from {desired.interface}")
     context.record_event("DriftRepaired", message)

@@ -220,7 +220,7 @@ class FarmInstanceIP(Driver):
                     "multicast snooping blocks client traffic to {interface}; disable it on the bridge or switch",
                     interface=link.name,
                 )
-            message = msg("virtual_ip.no_multicast", "deaf: {cause}", cause=cause)
+            message = msg("virtual_ip.no_multicast", t"deaf: {cause}")
             self.set_state(State.STARTING, message, probing=True)
 
     def _probe_and_list_unreachable_nodes(self, link: Link, now: float) -> str | None:
@@ -262,7 +262,5 @@ def _conntrack_warning() -> str:
         return ""
     return msg(
         "virtual_ip.conntrack_nearly_full",
-        "the connection tracking table is nearly full ({used} of {limit}); raise net.netfilter.nf_conntrack_max",
-        used=used,
-        limit=limit,
+        t"the connection tracking table is nearly full ({used} of {limit}); raise net.netfilter.nf_conntrack_max",
     )

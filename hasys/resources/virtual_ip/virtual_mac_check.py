@@ -76,9 +76,8 @@ def _in_subnet(assigned: AssignedAddress, neighbors: Sequence[str]) -> list[str]
 def _undelivered_message(mac: str) -> str:
     return msg(
         "virtual_mac.not_delivered",
-        "the network drops the frames of the virtual MAC address {mac}; allow it in the hypervisor or the "
-        "switch, or remove virtualMAC from the VirtualIP",
-        mac=mac,
+        t"the network drops the frames of the virtual MAC address {mac}; allow it in the hypervisor or the "
+        t"switch, or remove virtualMAC from the VirtualIP",
     )
 
 

@@ -135,8 +135,8 @@ class DrbdAdmin:
                 error = await self.set_role("secondary", resource, DEMOTE_TIMEOUT_SECONDS)
         except HasysError:  # The volume is down, or its state is unknown.
             return ""
-        return msg("replicated_volume.stray_primary", "{resource} was Primary", resource=resource) + (
-            ("; " + msg("replicated_volume.demote_failed", "cannot demote it: {error}", error=error)) if error else ""
+        return msg("replicated_volume.stray_primary", t"{resource} was Primary") + (
+            ("; " + msg("replicated_volume.demote_failed", t"cannot demote it: {error}")) if error else ""
         )
 
     async def _run(self, argv: tuple[str, ...], timeout: float = STATUS_TIMEOUT_SECONDS) -> tuple[int | None, str]:

@@ -115,9 +115,7 @@ class InSyncRecorder:
             raise Refused(
                 msg(
                     "replica_record.outdated",
-                    "the replica on {node} may be older than the replica on {primary}",
-                    node=node,
-                    primary=record.primary,
+                    t"the replica on {node} may be older than the replica on {record.primary}",
                 )
             )
 

@@ -38,8 +38,7 @@ async def _preflight_block_device(resource: pb.SharedDisk, context: PreflightCon
     if not number:
         return msg(
             "shared_disk.not_block_device",
-            "{device} is not a block device on this node; attach it or correct spec.device",
-            device=resource.spec.device,
+            t"{resource.spec.device} is not a block device on this node; attach it or correct spec.device",
         )
     watch = context.host.mounts.path_watch(resource.spec.device)
     await watch.check(number)

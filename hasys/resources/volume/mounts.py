@@ -132,7 +132,7 @@ class MountManager:
                     device=upper,
                 )
             points = [m.point for m in self.table() if is_mount_of(m, {devices.number_of(path)}, devices.number_of)]
-            alias_note = "" if path == device else (" " + msg("shared_disk.claim_alias", "(as {path})", path=path))
+            alias_note = "" if path == device else (" " + msg("shared_disk.claim_alias", t"(as {path})"))
             return (
                 (msg("shared_disk.claim_mounted", "mounted on {paths}", paths=", ".join(points[:3])) + alias_note)
                 if points

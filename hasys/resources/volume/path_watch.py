@@ -137,8 +137,7 @@ class PathWatch:
         if self._lost_luns:
             return msg(
                 "shared_disk.no_path",
-                "no path to {device} works on this node; check the storage network and 'multipath -ll'",
-                device=self._device,
+                t"no path to {self._device} works on this node; check the storage network and 'multipath -ll'",
             )
         if not down:
             return ""

@@ -182,9 +182,7 @@ class DrbdReplica:
             raise PermanentError(
                 msg(
                     "replicated_volume.device_mismatch",
-                    "{resource} was promoted, but {device} is not Primary; correct spec.device",
-                    resource=self.resource,
-                    device=self._device,
+                    t"{self.resource} was promoted, but {self._device} is not Primary; correct spec.device",
                 )
             )
         if not error and self._drbd.is_victim(self.resource):  # Its backup may have begun since the first check.

@@ -146,9 +146,7 @@ class DiskReservation:
             on_wait(
                 msg(
                     "shared_disk.reservation_wait",
-                    "waiting {seconds:g} s: another node may have reserved {device} more recently",
-                    seconds=seconds,
-                    device=self._device,
+                    t"waiting {seconds:g} s: another node may have reserved {self._device} more recently",
                 )
             )
             await anyio.sleep(seconds)
@@ -246,8 +244,7 @@ class DiskReservation:
         elif in_map and in_map <= unregistered:
             self.loss = msg(
                 "shared_disk.reservation_lost",
-                "this node has lost the reservation of {device}, so it can no longer write to it",
-                device=self._device,
+                t"this node has lost the reservation of {self._device}, so it can no longer write to it",
             )
         unused = ", ".join(p.name for p in paths_outside_map(lun) if devices.node_path(p.number) not in registered)
         return unused and msg(

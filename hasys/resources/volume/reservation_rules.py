@@ -84,9 +84,7 @@ def find_obstacle(number: str, own_numbers: Collection[str], states: Sequence[Re
         return msg("shared_disk.reservation_raid", "it is a RAID, which writes even while it is not mounted")
     if other := find_other_volume(luns, {number, *own_numbers}):
         return msg(
-            "shared_disk.reservation_lun_shared",
-            "{other} is on the same LUN, but is not a shared disk of this group",
-            other=other,
+            "shared_disk.reservation_lun_shared", t"{other} is on the same LUN, but is not a shared disk of this group"
         )
     return ""
 

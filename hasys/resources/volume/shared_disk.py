@@ -191,12 +191,7 @@ class SharedDiskDriver(Driver):
         if size:
             self.context.record_event(
                 "DriftRepaired",
-                msg(
-                    "shared_disk.resized",
-                    "the size of {device} changed to {size} bytes",
-                    device=self._device,
-                    size=size,
-                ),
+                msg("shared_disk.resized", t"the size of {self._device} changed to {size} bytes"),
             )
         return size > 0
 
@@ -256,8 +251,7 @@ class SharedDiskDriver(Driver):
             raise PermanentError(
                 msg(
                     "shared_disk.not_block_device",
-                    "{device} is not a block device on this node; attach it or correct spec.device",
-                    device=self._device,
+                    t"{self._device} is not a block device on this node; attach it or correct spec.device",
                 )
             )
         await self._resolve_mount_point()
@@ -279,8 +273,7 @@ class SharedDiskDriver(Driver):
             raise PermanentError(
                 msg(
                     "shared_disk.previous_disk_in_use",
-                    "{device} now refers to another disk, and the previous disk is still in use on this node",
-                    device=self._device,
+                    t"{self._device} now refers to another disk, and the previous disk is still in use on this node",
                 )
             )
         on_wait = partial(self.set_state, State.STARTING)
@@ -393,7 +386,7 @@ class SharedDiskDriver(Driver):
             await self._rescan_size()
         if self._spec.check == objects_pb2.SharedDiskSpec.Never:
             return
-        self.set_state(State.STARTING, msg("shared_disk.checking", "checking {device}", device=self._device))
+        self.set_state(State.STARTING, msg("shared_disk.checking", t"checking {self._device}"))
         full = self._spec.check == objects_pb2.SharedDiskSpec.Full
         if full and self._fs_type == "xfs":
             await self._replay_journal()
@@ -430,9 +423,7 @@ class SharedDiskDriver(Driver):
     @property
     def _multi_mount_protection_message(self) -> str:
         return msg(
-            "shared_disk.mmp_active",
-            "multi-mount protection reports that {device} is in use on another node",
-            device=self._device,
+            "shared_disk.mmp_active", t"multi-mount protection reports that {self._device} is in use on another node"
         )
 
     async def _mount_with_retry(self) -> None:

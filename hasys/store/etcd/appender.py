@@ -124,7 +124,7 @@ class Appender:
         except HasysError:
             self._fail_pending_entry(
                 pending,
-                Unknown(msg("etcd_engine.maybe_applied", "{error}; the change may have been applied", error=error)),
+                Unknown(msg("etcd_engine.maybe_applied", t"{error}; the change may have been applied")),
             )
             return
         if response.succeeded:

@@ -194,7 +194,7 @@ class EtcdClient:
                         )
                     )
                 yield response
-            raise Unavailable(msg("etcd_client.watch_ended", "etcd at {endpoint} ended the watch", endpoint=endpoint))
+            raise Unavailable(msg("etcd_client.watch_ended", t"etcd at {endpoint} ended the watch"))
         except grpc.aio.AioRpcError as e:
             raise _translate_error(e, endpoint, 0.0) from None
         finally:

@@ -59,8 +59,7 @@ class MaintenanceMonitor:
         day = datetime.fromtimestamp(expires_at, UTC).strftime("%Y-%m-%d")
         return msg(
             "etcd_engine.certificate_expiring",
-            "the etcd client certificate expires on {day}; replace it and its key, which needs no restart",
-            day=day,
+            t"the etcd client certificate expires on {day}; replace it and its key, which needs no restart",
         )
 
     async def _check_compaction(self) -> str:

@@ -256,7 +256,7 @@ class StatusBuilder:
         result.cut.extend(entry for entry in unreachable if PathFault.parse(entry).kind is LostTraffic.ALL)
         if unreachable and not message:
             addresses = join_texts(", ", map(describe_path_fault, unreachable))
-            message = msg("node_status.path_fault", "not reached at {addresses}", addresses=addresses)
+            message = msg("node_status.path_fault", t"not reached at {addresses}")
             message, result.message_code = message + partial_packet_loss_advice(unreachable), Code.PATH_FAULT
         message = message or (self._engine.status().message if name == self._name else "")
         if not message and (warning := _clock_warning(self.metrics.get(name), self._name)):
@@ -418,11 +418,9 @@ class StatusBuilder:
         if not phase:
             parts.append(msg("group_status.nothing_recorded", "no state was recorded"))
         elif node:
-            parts.append(
-                msg("group_status.last_recorded_on", "last recorded: {phase} on {node}", phase=phase, node=node)
-            )
+            parts.append(msg("group_status.last_recorded_on", t"last recorded: {phase} on {node}"))
         else:
-            parts.append(msg("group_status.last_recorded", "last recorded: {phase}", phase=phase))
+            parts.append(msg("group_status.last_recorded", t"last recorded: {phase}"))
         return join_texts("; ", parts)
 
     def failover_bound(self, group: Group, view: ClusterView) -> float:
@@ -477,11 +475,7 @@ def _scheduled_operations(view: ClusterView | None) -> dict[str, tuple[Operation
 
 def _describe_refusal(node: str, status: EngineStatus) -> str:
     cause = status.certificate_errors.get(node)
-    return (
-        msg("node_status.refusal", "{node} is running, but has no connection: {cause}", node=node, cause=cause)
-        if cause
-        else ""
-    )
+    return msg("node_status.refusal", t"{node} is running, but has no connection: {cause}") if cause else ""
 
 
 def _clock_warning(metrics: mpb.NodeFigures | None, leader: str) -> str:

@@ -209,7 +209,7 @@ def _describe_replica_problem(replica: api.CopyView) -> str:
             reason=why,
         )
     if replica.state == "Unknown":
-        return msg("replica_status.unreported", "{node} has not reported its replica yet", node=replica.node)
+        return msg("replica_status.unreported", t"{replica.node} has not reported its replica yet")
     if replica.state == "Following":
         return msg(
             "replica_status.lagging",
@@ -224,6 +224,4 @@ def _describe_replica_problem(replica: api.CopyView) -> str:
             node=replica.node,
             reason=why,
         )
-    return msg("replica_status.out_of_sync", "{node} is out of sync", node=replica.node) + (
-        concat(": ", why) if why else ""
-    )
+    return msg("replica_status.out_of_sync", t"{replica.node} is out of sync") + (concat(": ", why) if why else "")

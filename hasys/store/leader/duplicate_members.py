@@ -83,7 +83,6 @@ def duplicate_message(node: str) -> str:
     """Return the message that explains why a duplicated node is not ready."""
     return msg(
         "node_condition.duplicate",
-        "two machines are running as {node}, because its directory was copied or the machine was cloned; "
-        "stop hasys on the wrong one",
-        node=node,
+        t"two machines are running as {node}, because its directory was copied or the machine was cloned; "
+        t"stop hasys on the wrong one",
     )

@@ -60,7 +60,7 @@ def _aggregate_resource_state(resource: api.ResourceView, instance_views: Mappin
     resource.node = ""
     resource.state = "Running" if "Running" in states else min(states, default="Unknown")
     exceptions = [
-        msg("group_status.instance_resource_state", "{node}: {state}", node=node, state=reported.state)
+        msg("group_status.instance_resource_state", t"{node}: {reported.state}")
         for node, reported in by_node.items()
         if reported.state != resource.state
     ]

@@ -445,10 +445,7 @@ def _replay_record(journal: Journal, record: pb.Record) -> None:
         if entry.index != journal.last_index + 1:
             raise CorruptData(
                 msg(
-                    "raft_journal.entry_out_of_order",
-                    "the journal has entry {index} after {last_index}",
-                    index=entry.index,
-                    last_index=journal.last_index,
+                    "raft_journal.entry_out_of_order", t"the journal has entry {entry.index} after {journal.last_index}"
                 )
             )
         journal.items.append((entry.command, entry.index, entry.term))

@@ -123,7 +123,7 @@ class MembershipChanger:
     def _require_live_majority(self, desired: Membership, action: str) -> None:
         """Raise ``Refused`` unless a majority of the voters in ``desired`` is alive."""
         if not desired.voters:
-            raise Refused(msg("raft.only_voter", "cannot {action}: it is the only voter", action=action))
+            raise Refused(msg("raft.only_voter", t"cannot {action}: it is the only voter"))
         alive = sorted(self._heartbeats.live_voters() & set(desired.voters))
         if len(alive) < desired.majority:
             answering = (

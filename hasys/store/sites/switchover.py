@@ -191,7 +191,7 @@ def build_end_of_generation_entry(
     assert cluster is not None, "the Cluster object is written before any other"
     version, obj = cluster.metadata.resource_version, copy_object(wrap(cluster))
     obj.cluster.status.heir, obj.cluster.status.behind = successor, max(generations_behind, machine.generations_behind)
-    cause = msg("site_takeover.requested_by", "requested by {actor}", actor=actor)
+    cause = msg("site_takeover.requested_by", t"requested by {actor}")
     event = build_event(
         Event(
             "SiteMoved",

@@ -75,9 +75,7 @@ def find_main_address(group: str, objects: Objects) -> Ref:
     """Return the virtual IP that the group's setting ``address`` stands for. Raises ``Refused``."""
     refs = sorted(list_addresses(objects))
     if not refs:
-        raise Refused(
-            msg("config.no_address", "{group} has no virtual IP; add a VirtualIP with 'hasys apply'", group=group)
-        )
+        raise Refused(msg("config.no_address", t"{group} has no virtual IP; add a VirtualIP with 'hasys apply'"))
     if main := next((ref for ref in refs if len(refs) == 1 or ref.name == f"{group}-ip"), None):
         return main
     raise Refused(
@@ -205,9 +203,8 @@ def _check_is_supported(plan: AddressPlan) -> None:
             raise Refused(
                 msg(
                     "config.address_fixed_in",
-                    "{ref} is tied to this address; give it and the virtual IP new names and the new address in "
-                    "the manifest, and apply that with --prune",
-                    ref=ref,
+                    t"{ref} is tied to this address; give it and the virtual IP new names and the new address in "
+                    t"the manifest, and apply that with --prune",
                 )
             )
 
@@ -240,12 +237,7 @@ def _describe_effects(plan: AddressPlan, group: pb.Group, bound: Sequence[str], 
         plan.effects.append(msg("config.effect_both", "The group keeps both addresses for as long as that is so."))
     else:
         plan.effects.append(
-            msg(
-                "config.effect_address",
-                "Connections to {old} will be closed, and clients must use {new}.",
-                old=old,
-                new=new,
-            )
+            msg("config.effect_address", t"Connections to {old} will be closed, and clients must use {new}.")
         )
     plan.effects += [describe_restart(programs)] if plan.may_restart else restarts or [NO_RESTART]
     if ip_interface(plan.spec.address).ip not in ip_interface(plan.old).network:
@@ -270,10 +262,7 @@ def _describe_other_users(plan: AddressPlan, others: Objects) -> list[str]:
     replaced = edits.replace_mentions(others, plan.old, plan.spec.address)
     return [
         msg(
-            "config.other_group_names_address",
-            "{ref} of group {group} names the old address, and is not changed.",
-            ref=ref,
-            group=ref.group,
+            "config.other_group_names_address", t"{ref} of group {ref.group} names the old address, and is not changed."
         )
         for ref, obj in others.items()
         if ref not in plan.before and replaced[ref] != obj

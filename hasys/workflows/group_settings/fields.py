@@ -120,7 +120,7 @@ async def store_objects(
             ref = ref_of(obj)
             seen, current = (manifest_of(source[ref]) if ref in source else None for source in (base, stored))
             if seen != current:
-                raise Conflict(msg("config.conflict", "{ref} was changed meanwhile; run the command again", ref=ref))
+                raise Conflict(msg("config.conflict", t"{ref} was changed meanwhile; run the command again"))
             # The status of a busy replica changes too often to make the write depend on an unchanged object.
             is_pinned = ref in stored and manifest_of(obj) != current
             metadata(obj).resource_version = metadata(stored[ref]).resource_version if is_pinned else 0

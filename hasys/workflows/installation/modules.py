@@ -113,8 +113,7 @@ def _group_exists_error(group: str) -> Refused:
     return Refused(
         msg(
             "module_install.group_exists",
-            "group {group} already exists; run 'hasys module upgrade {group}', or choose another --group",
-            group=group,
+            t"group {group} already exists; run 'hasys module upgrade {group}', or choose another --group",
         )
     )
 
@@ -124,7 +123,7 @@ async def installed_module(cluster: Client, group: str) -> pb.Module:
     for obj in (await cluster.list("Group")).objects:
         if obj.group.metadata.name == group:
             return obj.group.spec.module
-    raise NotFound(msg("module_install.group_not_found", "group {group!r} does not exist", group=group))
+    raise NotFound(msg("module_install.group_not_found", t"group {group!r} does not exist"))
 
 
 async def plan_install(

@@ -74,7 +74,5 @@ def _merge_start_order(base: Sequence[str], stored: Sequence[str], new: MutableS
 def _describe_kept(ref: Ref, key: str) -> str:
     return msg(
         "config.override_kept",
-        "{ref} keeps the {key} that you have set; for the module's value, run 'hasys config unset {ref} {key}'",
-        ref=ref,
-        key=key,
+        t"{ref} keeps the {key} that you have set; for the module's value, run 'hasys config unset {ref} {key}'",
     )

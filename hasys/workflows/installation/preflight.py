@@ -50,9 +50,7 @@ async def check_shared_disk(
     specs = (resource.spec for resource in filter(None, map(unwrap_resource, objects)))
     for spec in (spec for spec in specs if getattr(spec, "device", None) == device):
         missing = msg(
-            "new_service.shared_disk_missing",
-            "{device} does not exist; connect the shared disk to every server",
-            device=device,
+            "new_service.shared_disk_missing", t"{device} does not exist; connect the shared disk to every server"
         )
         await check_server_requirements(cluster, nodes, {shlex.join(["test", "-b", device]): missing}, timeout)
         fs_type = getattr(spec, "fs_type", "") or "ext4"
@@ -178,5 +176,5 @@ def _listen_advice(listener: Listener, values: Mapping[str, str], files: Iterabl
     if not setting:
         return msg("module_install.listen_everywhere", "configure it to listen on all addresses, restart it")
     if path:
-        return msg("module_install.listen_setting_in_file", "set '{setting}' in {path}", setting=setting, path=path)
-    return msg("module_install.listen_setting", "set '{setting}' in its configuration, restart it", setting=setting)
+        return msg("module_install.listen_setting_in_file", t"set '{setting}' in {path}")
+    return msg("module_install.listen_setting", t"set '{setting}' in its configuration, restart it")

@@ -180,10 +180,8 @@ def holder_unreachable_error(node: str, group: str) -> Refused:
     return Refused(
         msg(
             "unprotect.holder_unreachable",
-            "{node} has the current data of {group} but is not reachable; try again when it is back, or when the "
-            "group runs on another node",
-            node=node,
-            group=group,
+            t"{node} has the current data of {group} but is not reachable; try again when it is back, or when the "
+            t"group runs on another node",
         )
     )
 
@@ -192,9 +190,8 @@ def describe_kept_group(group: str) -> str:
     """Return the advice for a group that remains after a failed installation."""
     return msg(
         "module_install.group_kept",
-        "group {group} was kept; follow it with 'hasys status', correct the cause and run 'hasys retry {group}', or "
-        "give the service back with 'hasys unprotect {group}'",
-        group=group,
+        t"group {group} was kept; follow it with 'hasys status', correct the cause and run 'hasys retry {group}', or "
+        t"give the service back with 'hasys unprotect {group}'",
     )
 
 
@@ -224,6 +221,4 @@ async def _run_all(cluster: Client, node: str, commands: Sequence[str]) -> list[
 
 def _describe_pending_undo(node: str, command: str) -> str:
     """Return the instruction for an undo command that hasys could not complete."""
-    return msg(
-        "module_install.undo_failed", "to get the service back, run on {node}: {command}", node=node, command=command
-    )
+    return msg("module_install.undo_failed", t"to get the service back, run on {node}: {command}")

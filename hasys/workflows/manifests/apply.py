@@ -63,8 +63,7 @@ async def _wait_for_old_group_to_release(cluster: Client, blockers: Collection[R
         raise TimedOut(
             msg(
                 "apply_workflow.partly_applied",
-                "partially applied: {error}; run the same command again to apply the rest",
-                error=error,
+                t"partially applied: {error}; run the same command again to apply the rest",
             )
         ) from None
 
@@ -91,7 +90,7 @@ async def delete_objects(cluster: Client, refs: Sequence[Ref], timeout: float) -
     existing = await fetch_stored_objects(cluster, cascaded)
     cascaded_existing = [ref for ref in cascaded if ref in existing]
     not_found = [
-        msg("apply_workflow.not_found_in_group", "{ref}: no such object in group {group}", ref=ref, group=ref.group)
+        msg("apply_workflow.not_found_in_group", t"{ref}: no such object in group {ref.group}")
         for ref in cascaded
         if ref not in cascaded_existing
     ]
@@ -177,9 +176,8 @@ async def _pin_to_base(cluster: Client, objects: Sequence[pb.Object], base: Sequ
             raise Refused(
                 msg(
                     "apply_workflow.changed_since_base",
-                    "nothing was changed, because {ref} was changed after these settings were read; read the "
-                    "current settings, and make your changes again",
-                    ref=ref,
+                    t"nothing was changed, because {ref} was changed after these settings were read; read the "
+                    t"current settings, and make your changes again",
                 )
             )
     for obj in objects:

@@ -41,11 +41,7 @@ async def check_new_directories(cluster: Client, objects: Sequence[pb.Object]) -
     return [
         *findings.warnings,
         *(
-            msg(
-                "directory_check.node_down",
-                "the new directories were not checked on {node}, which is not ready",
-                node=node,
-            )
+            msg("directory_check.node_down", t"the new directories were not checked on {node}, which is not ready")
             for node in paths_by_node
             if node not in reachable
         ),

@@ -68,7 +68,7 @@ async def check_ocf_resources(cluster: Client, manifests: Manifests, *, requires
         raise Refused(join_texts("\n", map(manifests.format_fault, dict.fromkeys(faults))))
     unchecked = [line for report in reports.values() for line in report.unchecked]
     unchecked += [
-        msg("ocf_check.node_down", "the OCF resources were not checked on {node}, which is not ready", node=node)
+        msg("ocf_check.node_down", t"the OCF resources were not checked on {node}, which is not ready")
         for node in sorted(pending.keys() - reports.keys())
     ]
     return [*map(manifests.format_fault, dict.fromkeys(warnings)), *unchecked]
@@ -93,15 +93,7 @@ async def _check_on_node(cluster: Client, node: str, resources: Mapping[Ref, pb.
         except NotFound as error:
             report.missing |= dict.fromkeys(users, concat(error))
         except HasysError as error:
-            report.unchecked.append(
-                msg(
-                    "ocf_check.unchecked",
-                    "{agent} was not checked on {node}: {error}",
-                    agent=agent,
-                    node=node,
-                    error=error,
-                )
-            )
+            report.unchecked.append(msg("ocf_check.unchecked", t"{agent} was not checked on {node}: {error}"))
         else:
             report.faults += map(_to_fault, response.faults)
             report.warnings += map(_to_fault, response.warnings)

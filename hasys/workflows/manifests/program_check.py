@@ -39,9 +39,7 @@ async def find_missing_programs(
             problems.append(
                 msg(
                     "apply_workflow.program_missing",
-                    "{node} has no executable program {program!r}; correct the name, or install the program",
-                    node=node,
-                    program=program,
+                    t"{node} has no executable program {program!r}; correct the name, or install the program",
                 )
             )
     return problems

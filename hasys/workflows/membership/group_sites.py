@@ -149,9 +149,7 @@ def _check_portable(objects: GroupObjects, node: str, left: Sequence[str]) -> No
         if resource_kind(resource).is_bound_to_site or any(_uses(resource, address) for address in left):
             reason = msg(
                 "group_sites.bound_to_site",
-                "{name} uses a disk or an address that {node} does not have",
-                name=resource.metadata.name,
-                node=node,
+                t"{resource.metadata.name} uses a disk or an address that {node} does not have",
             )
             raise Refused(concat(reason, "; ", _explain_manual_setup(objects.name, node)))
 
@@ -199,7 +197,5 @@ def check_has_addresses(objects: GroupObjects, site: str, site_addresses: Sequen
 def _explain_manual_setup(group: str, node: str) -> str:
     return msg(
         "member_workflow.first_node_at_site",
-        "group {group} has no node at the site of {node} yet; see 'hasys help disaster-recovery'",
-        group=group,
-        node=node,
+        t"group {group} has no node at the site of {node} yet; see 'hasys help disaster-recovery'",
     )

@@ -119,9 +119,8 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
         raise Refused(
             msg(
                 "member_workflow.two_node_policy",
-                "a two-node cluster with policy {policy} needs both nodes; to remove the cluster, run 'hasys node "
-                "uninstall' on each",
-                policy=policy,
+                t"a two-node cluster with policy {policy} needs both nodes; to remove the cluster, run 'hasys node "
+                t"uninstall' on each",
             )
         )
     if all(view.role == "Witness" for view in others):

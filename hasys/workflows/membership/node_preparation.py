@@ -45,7 +45,7 @@ class NodePreparation:
     """The group's module, if it is not built in, so that its commands are not known."""
 
     def add_step(self, command: str) -> None:
-        self.steps[command] = msg("module_install.step_failed", "command failed: {command}", command=command)
+        self.steps[command] = msg("module_install.step_failed", t"command failed: {command}")
 
 
 def plan_preparation(objects: GroupObjects) -> NodePreparation:
@@ -60,7 +60,7 @@ def plan_preparation(objects: GroupObjects) -> NodePreparation:
             unit = resource.spec.unit
             if unit != MANAGER_UNIT:  # hasys installs that unit itself.
                 plan.checks[shlex.join(["systemctl", "cat", "--", unit])] = msg(
-                    "node_preparation.unit_missing", "{unit} is not installed", unit=unit
+                    "node_preparation.unit_missing", t"{unit} is not installed"
                 )
             plan.add_step(shlex.join(["systemctl", "disable", "--now", unit]))
             plan.has_own_units = not objects.group.spec.module.name

@@ -47,5 +47,5 @@ async def wait_for_policy_change(client: Client, timeout: float, on_progress: Pr
 def describe_policy(cluster: api.ClusterView) -> str:
     """Return a line that names the cluster's policy."""
     if cluster.policy:
-        return msg("policy_workflow.has_policy", "the two nodes follow policy {policy}", policy=cluster.policy)
+        return msg("policy_workflow.has_policy", t"the two nodes follow policy {cluster.policy}")
     return msg("policy_workflow.has_majority", "a majority of {count} voters decides", count=cluster.voters)

@@ -330,12 +330,7 @@ async def _execute_preparations(
     for plan in plans:
         if plan.steps:
             on_progress(
-                msg(
-                    "member_workflow.preparing",
-                    "{group}: stopping and disabling its services on {node}",
-                    group=plan.group,
-                    node=node,
-                )
+                msg("member_workflow.preparing", t"{plan.group}: stopping and disabling its services on {node}")
             )
             await node_preparation.run_steps(client, node, plan)
         if plan.has_jobs:
@@ -389,9 +384,8 @@ async def _warn_about_fencing(client: Client, node: str, on_warning: ProgressCal
         on_warning(
             msg(
                 "member_workflow.fencing_kept",
-                "warning: Fencing/{node} still addresses the previous machine; if the hardware has changed, correct "
-                "it with 'hasys config edit fencing {node}' before {node} joins",
-                node=node,
+                t"warning: Fencing/{node} still addresses the previous machine; if the hardware has changed, correct "
+                t"it with 'hasys config edit fencing {node}' before {node} joins",
             )
         )
 
@@ -410,7 +404,7 @@ async def _wait(
             return
         if reason not in reported:
             reported.add(reason)
-            on_progress(msg("member_workflow.waiting", "waiting: {reason}", reason=reason))
+            on_progress(msg("member_workflow.waiting", t"waiting: {reason}"))
     raise timed_out(timeout, concat(reason, "; ", _REPEAT))
 
 
@@ -418,9 +412,9 @@ async def _wait_until_ready(client: Client, node: str, timeout: float, on_progre
     async def explain_not_running() -> str:
         # Otherwise the command would change a later machine of the same name, which nobody has requested.
         if all(view.name != node for view in (await client.members()).members):
-            raise NotFound(msg("placement.node_not_found", "node {node} does not exist", node=node))
+            raise NotFound(msg("placement.node_not_found", t"node {node} does not exist"))
         is_up = await _node_state(client, node) in _RUNNING_NODE_STATES
-        return "" if is_up else msg("member_workflow.node_not_ready", "{node} is not Ready yet", node=node)
+        return "" if is_up else msg("member_workflow.node_not_ready", t"{node} is not Ready yet")
 
     await _wait(explain_not_running, timeout, on_progress)
 
@@ -476,12 +470,9 @@ def _find_obstacles(objects: GroupObjects, view: api.GroupView, node: str, is_re
     faults |= {name: get_prose(replica, "why") for name, replica in views if replica.state == "Broken"}
     for name, data in objects.data.items():
         if name in faults or not data.has_caught_up(node, is_remote=is_remote):
-            yield msg(
-                "member_workflow.replica_not_in_sync",
-                "the replica of {name} on {node} is not in sync yet",
-                name=name,
-                node=node,
-            ) + (concat(" (", faults[name], ")") if faults.get(name) else "")
+            yield msg("member_workflow.replica_not_in_sync", t"the replica of {name} on {node} is not in sync yet") + (
+                concat(" (", faults[name], ")") if faults.get(name) else ""
+            )
 
 
 async def _describe_breaking_differences(client: Client, node: str, groups: Sequence[str]) -> list[str]:

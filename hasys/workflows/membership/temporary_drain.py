@@ -43,7 +43,7 @@ async def drained_until_prepared(
         if must_drain:
             await _begin_drain(client, node)
         if not is_in_service:
-            on_progress(msg("member_workflow.kept_drained", "{node} stays drained until it is prepared", node=node))
+            on_progress(msg("member_workflow.kept_drained", t"{node} stays drained until it is prepared"))
         yield
         undrain = pb.OperationSpec(type=pb.OperationSpec.Undrain, node=node, reason="replace")
         await run_operation_or_raise(client, undrain, DRAIN_TIMEOUT_SECONDS)

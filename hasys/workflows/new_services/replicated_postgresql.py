@@ -69,8 +69,7 @@ async def check_standbys(cluster: Client, nodes: Sequence[str], name: str, versi
     if name.startswith("/"):
         install_hint = msg(
             "new_service.initialize_postgresql",
-            "install PostgreSQL {version} and create an empty cluster in that directory",
-            version=version,
+            t"install PostgreSQL {version} and create an empty cluster in that directory",
         )
     message = msg(
         "new_service.postgresql_cluster_missing",

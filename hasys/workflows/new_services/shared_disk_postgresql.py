@@ -68,9 +68,7 @@ async def select_servers(cluster: Client, device: str, version: int, bin_dir: Pa
                 command=placeholder(_package_of(version, bin_dir)),
             ),
             f"test -b {device}": msg(
-                "new_service.shared_disk_missing",
-                "{device} does not exist; connect the shared disk to every server",
-                device=device,
+                "new_service.shared_disk_missing", t"{device} does not exist; connect the shared disk to every server"
             ),
         },
     )

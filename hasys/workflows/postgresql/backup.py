@@ -82,7 +82,7 @@ async def set_up_backups(
         spec.read_only = read_only
     for replica in (replica for replica in view.replicas if replica.node != primary):
         if replica.state == "Unknown":
-            warn(msg("postgresql_backup.node_not_checked", "{node} is down and was not checked", node=replica.node))
+            warn(msg("postgresql_backup.node_not_checked", t"{replica.node} is down and was not checked"))
             continue
         try:
             await call_step(cluster, replica.node, postgresql_steps.backup_check(*database.key, location))
@@ -162,8 +162,7 @@ async def run_backup(cluster: Client, name: str, backup_type: str, timeout: floa
         raise TimedOut(
             msg(
                 "postgresql_backup.continues",
-                "the backup has not finished yet; 'hasys postgresql backup list {name}' shows whether it is running",
-                name=name,
+                t"the backup has not finished yet; 'hasys postgresql backup list {name}' shows whether it is running",
             )
         ) from None
 
@@ -191,8 +190,7 @@ async def _find_database_with_backups(cluster: Client, name: str) -> Database:
         raise NotFound(
             msg(
                 "postgresql_backup.not_set_up",
-                "{name} has no backups; turn them on with 'hasys postgresql backup setup {name}'",
-                name=name,
+                t"{name} has no backups; turn them on with 'hasys postgresql backup setup {name}'",
             )
         )
     return database
@@ -200,9 +198,7 @@ async def _find_database_with_backups(cluster: Client, name: str) -> Database:
 
 def _running_primary(name: str, view: api.DatabaseView) -> str:
     if not any(r.node == view.primary and r.state in ("Primary", "Promoting") for r in view.replicas):
-        raise Refused(
-            msg("postgresql_backup.no_primary", "{name} has no running primary; check 'hasys status'", name=name)
-        )
+        raise Refused(msg("postgresql_backup.no_primary", t"{name} has no running primary; check 'hasys status'"))
     return view.primary
 
 

@@ -71,6 +71,5 @@ def database_not_found_message(name: str) -> str:
     """Return the error for a name that matches no database."""
     return msg(
         "postgresql_lookup.not_found",
-        "replicated PostgreSQL database {name} not found; list them with 'hasys postgresql status'",
-        name=name,
+        t"replicated PostgreSQL database {name} not found; list them with 'hasys postgresql status'",
     )

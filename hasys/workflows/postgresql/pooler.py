@@ -119,8 +119,7 @@ async def _build_objects(
 def no_pooler_message(group: str) -> str:
     return msg(
         "postgresql_pooler.none",
-        "{group} has no pooler; create one with 'hasys postgresql pooler {group} --address ADDRESS/PREFIX'",
-        group=group,
+        t"{group} has no pooler; create one with 'hasys postgresql pooler {group} --address ADDRESS/PREFIX'",
     )
 
 

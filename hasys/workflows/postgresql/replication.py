@@ -71,8 +71,7 @@ async def change_replication(cluster: Client, name: str, change: ReplicationChan
     if change.mode is not None and not database.group.status.assignment.stopped:
         reason = msg(
             "postgresql_replication.not_in_effect",
-            "the mode is stored, but too few standbys have caught up; see 'hasys postgresql status {name}'",
-            name=name,
+            t"the mode is stored, but too few standbys have caught up; see 'hasys postgresql status {name}'",
         )
         await with_timeout(timeout, wait_for_mode(), lambda: reason)
 

@@ -120,7 +120,7 @@ class Restore:
         # With two nodes, the store may learn of the start later. Its record then still has the previous epoch.
         if record.epoch != previous.epoch and previous.line not in (0, record.given_up):
             raise _not_replaced_error(
-                msg("postgresql_restore.group_started", "{group} was started during the restore", group=self.group)
+                msg("postgresql_restore.group_started", t"{self.group} was started during the restore")
             )
 
     async def _wait_for_slow_start(self, cluster: Client, error: Refused) -> None:
@@ -167,14 +167,14 @@ class Restore:
 
     async def _check_progress(self, cluster: Client) -> None:
         if (await cluster.get("Node", self.node)).node.status.state == NodeState.LOST:
-            raise Refused(msg("postgresql_restore.node_lost", "{node} was lost during the recovery", node=self.node))
+            raise Refused(msg("postgresql_restore.node_lost", t"{self.node} was lost during the recovery"))
         replicas = (await self._reload(cluster)).resource.status.copies
         if self.node in replicas and replicas[self.node].postgresql.HasField("restore"):
             self.on_progress(replicas[self.node].postgresql.restore)
 
 
 def _not_replaced_error(error: object) -> Refused:
-    return Refused(msg("postgresql_restore.not_replaced", "the database was not replaced: {error}", error=error))
+    return Refused(msg("postgresql_restore.not_replaced", t"the database was not replaced: {error}"))
 
 
 async def list_reachable_nodes(cluster: Client) -> set[str]:
@@ -209,7 +209,7 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
     eligible = [name for name in preferred if name in reachable and has_all_commits(database, name)]
     node = requested or next(iter(eligible or [name for name in preferred if name in reachable]), preferred[0])
     if node not in reachable:
-        raise Refused(msg("replica_rebuild.node_lost", "{node} is Lost; start it first", node=node))
+        raise Refused(msg("replica_rebuild.node_lost", t"{node} is Lost; start it first"))
     if node not in eligible and eligible:
         raise Refused(
             msg(

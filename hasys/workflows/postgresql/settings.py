@@ -59,8 +59,7 @@ class Servers:
             raise Refused(
                 msg(
                     "postgresql_settings.no_primary",
-                    "{group} has no running primary; see 'hasys status {group}'",
-                    group=self.group,
+                    t"{self.group} has no running primary; see 'hasys status {self.group}'",
                 )
             )
         if node and node not in (self.primary, *self.standbys):
@@ -84,7 +83,7 @@ class Servers:
 
     def _not_running_message(self, node: str) -> str:
         state = next(replica.state for replica in self.view.replicas if replica.node == node)
-        return msg("postgresql_settings.not_running", "the replica on {node} is {state}", node=node, state=state)
+        return msg("postgresql_settings.not_running", t"the replica on {node} is {state}")
 
     async def reload(self, node: str) -> PendingRestart:
         return await call_step(self.cluster, node, postgresql_steps.reload(*self.database.key))
@@ -147,7 +146,7 @@ async def _repair_settings(
         except Refused as e:
             errors[node] = str(e)
         else:
-            report(msg("postgresql_settings.repaired", "{node}: changed; applies at the next start", node=node))
+            report(msg("postgresql_settings.repaired", t"{node}: changed; applies at the next start"))
     if len(errors) == len(nodes):
         raise Refused(join_texts("; ", errors.values()))
     _report_unsafe_values(changes, report)
@@ -164,8 +163,7 @@ async def _repair_settings(
         report(
             msg(
                 "postgresql_settings.retry_advice",
-                "to start a failed group without waiting for its next retry, run 'hasys retry {group}'",
-                group=servers.group,
+                t"to start a failed group without waiting for its next retry, run 'hasys retry {servers.group}'",
             )
         )
 
@@ -202,8 +200,7 @@ async def reload_servers(servers: Servers, node: str, report: Callable[[str], No
         report(
             msg(
                 "postgresql_settings.restart_advice",
-                "to apply these settings, run 'hasys postgresql restart {group}'",
-                group=servers.group,
+                t"to apply these settings, run 'hasys postgresql restart {servers.group}'",
             )
         )
 

@@ -97,7 +97,7 @@ def plan_upgrade(target: Target, request: StepRequest) -> StepRequest:
     for node, report in sorted(target.database.resource.status.copies.items()):
         if report.postgresql.HasField("restore"):
             raise Refused(
-                msg("major_upgrade.restore_running", "a restore is in progress on {node}; complete it first", node=node)
+                msg("major_upgrade.restore_running", t"a restore is in progress on {node}; complete it first")
             )
     require_healthy(target)
     # Hard links use up the primary's old data, so they need a standby that keeps all of it.
@@ -214,7 +214,7 @@ async def plan_rollback(cluster: Client, target: Target) -> str:
     errors = []
     for node in sorted(target.change.previous_nodes, key=lambda name: name != target.primary):
         if target.states.get(node, "Unknown") == "Unknown":
-            errors.append(msg("major_upgrade.node_unavailable", "{node} is lost or has left the group", node=node))
+            errors.append(msg("major_upgrade.node_unavailable", t"{node} is lost or has left the group"))
             continue
         try:
             await _run_step(cluster, target, node, StepRequest(Step.CHECK_ROLLBACK))
@@ -242,7 +242,7 @@ async def roll_back(cluster: Client, target: Target, node: str, report: Progress
     """Stop the group, make the old data on ``node`` authoritative, and start the group. Raises ``HasysError``."""
     remedy = f"hasys postgresql upgrade {target.name} --undo"
     async with track_command(cluster, target.group, UPGRADE_UNDO_RECORD, remedy):
-        report(msg("major_upgrade.stopping_group", "stopping {group}", group=target.group))
+        report(msg("major_upgrade.stopping_group", t"stopping {target.group}"))
         await _run_group_operation(cluster, target, pb.OperationSpec.Stop)
         try:
             await _run_step(cluster, target, node, StepRequest(Step.ROLLBACK))
@@ -250,7 +250,7 @@ async def roll_back(cluster: Client, target: Target, node: str, report: Progress
             with suppress(HasysError):  # The first error is the one to report.
                 await _run_group_operation(cluster, target, pb.OperationSpec.Start)
             raise
-        report(msg("major_upgrade.starting_group", "starting {group} on {node}", group=target.group, node=node))
+        report(msg("major_upgrade.starting_group", t"starting {target.group} on {node}"))
         await _run_group_operation(cluster, target, pb.OperationSpec.Start)
 
 
@@ -318,7 +318,7 @@ async def _unless_node_is_lost(cluster: Client, node: str, response: Awaitable[S
                 checks_while_lost = checks_while_lost + 1 if is_lost else 0
     finally:
         task.cancel()
-    raise Refused(msg("major_upgrade.node_unavailable", "{node} is lost or has left the group", node=node))
+    raise Refused(msg("major_upgrade.node_unavailable", t"{node} is lost or has left the group"))
 
 
 def _notes_of(node: str, report: StepReport) -> list[str]:

@@ -39,7 +39,7 @@ def find_obstacles(
     yield from find_unavailable_members(members, status.nodes)
     for group in affected_groups(members, status):
         if group.in_maintenance:
-            yield msg("maintenance.is_on", "{name} is in maintenance mode", name=group.name)
+            yield msg("maintenance.is_on", t"{group.name} is in maintenance mode")
         elif group.phase != "Running":
             yield describe_phase(group)
         elif not (group.redundant or group.only_differences or group.name in movable):
@@ -58,9 +58,9 @@ def find_unavailable_members(members: Collection[str], nodes: Iterable[api.NodeV
     for node in nodes:
         is_needed = node.name in members or (node.role != "Observer" and node.state == "Lost")
         if is_needed and node.state != "Ready":
-            yield msg("rolling.not_ready", "{name} is {state}", name=node.name, state=node.state)
+            yield msg("rolling.not_ready", t"{node.name} is {node.state}")
         elif is_needed and node.maintenance:
-            yield msg("maintenance.is_on", "{name} is in maintenance mode", name=node.name)
+            yield msg("maintenance.is_on", t"{node.name} is in maintenance mode")
 
 
 def describe_phase(group: api.GroupView) -> str:

@@ -78,9 +78,7 @@ class RollingRunner:
                 raise Refused(
                     msg(
                         "rolling.cannot_run",
-                        "{node} cannot run the command ({reason}); leave it out with --skip {node}",
-                        node=node,
-                        reason=error.reason,
+                        t"{node} cannot run the command ({error.reason}); leave it out with --skip {node}",
                     )
                 ) from None
 
@@ -171,7 +169,7 @@ class RollingRunner:
                     self._update(job="", output=report.output)
                     self._callbacks.on_output(report.output)
                     raise Refused(_describe_failure(node, report))
-            return msg("rolling.not_rebooted", "{node} has not returned from its reboot", node=node)
+            return msg("rolling.not_rebooted", t"{node} has not returned from its reboot")
 
         self._update(job=self.plan.job or job_steps.new_job_id())
         await self._wait(explain_not_rebooted)
@@ -241,7 +239,7 @@ class RollingRunner:
             if reason != announced and attempts.elapsed >= announce_at:
                 announced, announce_at = reason, attempts.elapsed + QUIET_SECONDS
                 self._update(waiting=reason)
-                self._callbacks.on_progress(msg("rolling.waiting", "waiting: {reason}", reason=reason))
+                self._callbacks.on_progress(msg("rolling.waiting", t"waiting: {reason}"))
         raise timed_out(self._timeout, reason)
 
     # ------------------------------------------------------------------------------------------------ requests

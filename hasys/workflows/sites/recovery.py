@@ -146,8 +146,7 @@ async def check_takeover_allowed(context_path: Path, config: NodeConfig) -> api.
         raise Refused(
             msg(
                 "site_recovery.has_leader",
-                "{leader} is the leader; use 'hasys switchover' to move groups",
-                leader=local_status.cluster.leader,
+                t"{local_status.cluster.leader} is the leader; use 'hasys switchover' to move groups",
             )
         )
     candidates = [(-local_status.resource_version, config.name)]

@@ -120,9 +120,7 @@ async def _sync_replicas(cluster: Client, plan: SiteSwitchoverPlan) -> None:
 
 
 def _not_ready_error(reason: str) -> Refused:
-    return Refused(
-        msg("site_switchover.not_ready", "cannot move yet, and nothing was stopped: {reason}", reason=reason)
-    )
+    return Refused(msg("site_switchover.not_ready", t"cannot move yet, and nothing was stopped: {reason}"))
 
 
 async def plan_site_switchover(cluster: Client, site: str) -> SiteSwitchoverPlan:
@@ -323,7 +321,7 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
                     await asyncio.sleep(_POLL_SECONDS)
         except TimeoutError:
             names = ", ".join(serving_groups(status))
-            obstacle = msg("site_switchover.groups_not_stopped", "{names} not stopped yet", names=names)
+            obstacle = msg("site_switchover.groups_not_stopped", t"{names} not stopped yet")
             raise timed_out(timeout, obstacle) from None
 
     # Starting the groups would let both sites serve again. Without a name, the site that answers would step down.

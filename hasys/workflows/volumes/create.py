@@ -169,16 +169,9 @@ def resume_or_build_plan(
     if len(set(versions.values())) > 1:
         summary = join_texts(
             ", ",
-            (
-                msg("volume_workflow.node_version", "{node} has DRBD {version}", node=node, version=version)
-                for node, version in versions.items()
-            ),
+            (msg("volume_workflow.node_version", t"{node} has DRBD {version}") for node, version in versions.items()),
         )
-        raise Refused(
-            msg(
-                "volume_workflow.version_mismatch", "{summary}; install the same version on both nodes", summary=summary
-            )
-        )
+        raise Refused(msg("volume_workflow.version_mismatch", t"{summary}; install the same version on both nodes"))
     if len({reply["host"] for reply in replies.values()}) < len(replies):
         raise Refused(
             msg("volume_workflow.same_hostname", "both nodes have the same hostname; DRBD requires different names")

@@ -172,7 +172,6 @@ async def commit_data(
         on_progress(
             msg(
                 "volume_workflow.existing_files_kept",
-                "  {device} already contains files; they were kept, and nothing was copied",
-                device=volume.plan.device,
+                t"  {volume.plan.device} already contains files; they were kept, and nothing was copied",
             )
         )

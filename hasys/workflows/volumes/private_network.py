@@ -21,25 +21,16 @@ def explain_shared(
     """
     for node, address in addresses.items():
         if (interfaces := unrouted[node]) is None:
-            return msg(
-                "volume_workflow.network_unknown",
-                "{node} cannot report its networks until it is upgraded",
-                node=node,
-            )
+            return msg("volume_workflow.network_unknown", t"{node} cannot report its networks until it is upgraded")
         own = next((each for each in map(ip_interface, interfaces) if each.ip == ip_address(address)), None)
         if own is None:
             return msg(
                 "volume_workflow.network_routed",
-                "the interface of {address} on {node} has a default route, or does not exist",
-                address=address,
-                node=node,
+                t"the interface of {address} on {node} has a default route, or does not exist",
             )
         if any(ip_address(other) not in own.network for other in addresses.values()):
             return msg(
-                "volume_workflow.network_not_direct",
-                "the other node is outside the subnet {network} of {node}",
-                network=own.network,
-                node=node,
+                "volume_workflow.network_not_direct", t"the other node is outside the subnet {own.network} of {node}"
             )
         for virtual_ip in virtual_ips:
             if ip_interface(virtual_ip).ip in own.network:

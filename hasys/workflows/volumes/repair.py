@@ -124,14 +124,7 @@ async def resolve(
             )
         ) from None
     image = await _back_up_replica_to_discard(cluster, volume, victim, backup_dir, description, on_progress)
-    on_progress(
-        msg(
-            "volume_workflow.victim_backed_up",
-            "the data of {victim} is backed up in {image} on {victim}",
-            victim=victim,
-            image=image,
-        )
-    )
+    on_progress(msg("volume_workflow.victim_backed_up", t"the data of {victim} is backed up in {image} on {victim}"))
     on_progress(
         msg(
             "volume_workflow.inspect_image",
@@ -142,15 +135,9 @@ async def resolve(
     quarantine = volume_steps.quarantine(volume.group, volume.name, volume.spec.device, image)
     try:
         entry = await call_step(cluster, victim, quarantine, description)
-        on_progress(msg("volume_workflow.image_quarantined", "the image is quarantine entry {entry}", entry=entry))
+        on_progress(msg("volume_workflow.image_quarantined", t"the image is quarantine entry {entry}"))
     except Refused as error:  # Nodes of earlier releases have no quarantine. The image is still safe.
-        on_progress(
-            msg(
-                "volume_workflow.image_not_quarantined",
-                "the image is not listed in the quarantine: {error}",
-                error=error,
-            )
-        )
+        on_progress(msg("volume_workflow.image_not_quarantined", t"the image is not listed in the quarantine: {error}"))
     if volume.reverted:
         for node in (victim, survivor):
             step = volume_steps.resolve_revert(volume.spec.drbd_resource, node == victim)

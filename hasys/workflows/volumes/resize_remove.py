@@ -102,6 +102,6 @@ async def remove(
         on_progress(
             msg("volume_workflow.data_kept", "{node}: the data remains on {path}", node=node, path=data_path)
             if data_path
-            else msg("volume_workflow.erased", "{node}: erased", node=node)
+            else msg("volume_workflow.erased", t"{node}: erased")
         )
     on_progress(msg("volume_workflow.removed", "removed {volume}", volume=name))

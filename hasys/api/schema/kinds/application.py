@@ -48,9 +48,8 @@ def check_start_is_fenced(ref: Ref, resource: pb.Application | pb.Database, stat
     if not find_unfenced(stored.database if isinstance(resource, pb.Database) else stored.application):
         message = msg(
             "validation.start_outside_fence",
-            "is missing: a fence could not kill what '{command}' starts, so two nodes could run it; name its cgroup, "
-            "or use the module docker or kvm",
-            command=command,
+            t"is missing: a fence could not kill what '{command}' starts, so two nodes could run it; name its cgroup, "
+            t"or use the module docker or kvm",
         )
         yield "spec.runsIn", message
 

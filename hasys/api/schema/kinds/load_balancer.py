@@ -23,9 +23,7 @@ def _check_spec(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
                 f"{path}.address",
                 msg(
                     "validation.ip_version_mismatch",
-                    "{address} and {virtual_address} have different IP versions: use only one version",
-                    address=address,
-                    virtual_address=virtual_address,
+                    t"{address} and {virtual_address} have different IP versions: use only one version",
                 ),
             )
         elif address == virtual_address:
@@ -33,14 +31,13 @@ def _check_spec(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
                 f"{path}.address",
                 msg(
                     "validation.server_is_balancer",
-                    "{address} is the load balancer's address: use the server's own address",
-                    address=address,
+                    t"{address} is the load balancer's address: use the server's own address",
                 ),
             )
         if (str(address), port) in seen:
             yield (
                 f"{path}.address",
-                msg("validation.duplicate_server", "{address} port {port} is listed twice", address=address, port=port),
+                msg("validation.duplicate_server", t"{address} port {port} is listed twice"),
             )
         seen.add((str(address), port))
         if port != spec.port and spec.forwarding != pb.LoadBalancerSpec.NAT:
@@ -67,11 +64,7 @@ def _check_spec(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
             if not 100 <= status <= 599:
                 yield (
                     f"{path}.http.statuses[{index}]",
-                    msg(
-                        "validation.invalid_http_status",
-                        "{status} is not an HTTP status code: use 100 to 599",
-                        status=status,
-                    ),
+                    msg("validation.invalid_http_status", t"{status} is not an HTTP status code: use 100 to 599"),
                 )
 
 
@@ -145,8 +138,7 @@ def _check_start_order(members: Mapping[Ref, Resource]) -> Iterator[tuple[Ref, s
                     "spec.after",
                     msg(
                         "validation.address_before_balancer",
-                        "the address must start after its LoadBalancer: add {name} here",
-                        name=name,
+                        t"the address must start after its LoadBalancer: add {name} here",
                     ),
                 )
 

@@ -34,7 +34,7 @@ def _check_spec(jobs: pb.ScheduledJobs) -> Iterator[Problem]:
             if not is_valid(name):
                 yield (
                     f"spec.{field}[{index}]",
-                    msg("jobs.invalid_name", "must be a name such as {example}", example=example),
+                    msg("jobs.invalid_name", t"must be a name such as {example}"),
                 )
 
 
@@ -46,7 +46,7 @@ def _check_against_state(ref: Ref, jobs: pb.ScheduledJobs, state: PendingState) 
         if other.group == ref.group and other != ref:
             yield (
                 "metadata.name",
-                msg("jobs.second_resource", "the group already has {other}; add the jobs there", other=other),
+                msg("jobs.second_resource", t"the group already has {other}; add the jobs there"),
             )
         elif other != ref and nodes_of(other.group) & nodes_of(ref.group):
             for field in ("timers", "files"):

@@ -117,10 +117,7 @@ def _check_address_unused(ref: Ref, address: str, state: PendingState) -> Iterat
     for other in state.claim_address(ref, address):
         message = msg(
             "validation.address_in_use",
-            "{address} is already used by {other} of group {group!r}: use a free address",
-            address=address,
-            other=other,
-            group=other.group,
+            t"{address} is already used by {other} of group {other.group!r}: use a free address",
         )
         yield "spec.address", message + state.prune_hint(other, ref)
 

@@ -13,9 +13,7 @@ SERVICE = "backups"
 _DONE = msg("group_backup.step_done", "done")
 _QUERY = InAgent(
     _DONE,
-    lambda seconds: msg(
-        "group_backup.query_timeout", "the repository did not answer in {seconds:g} s", seconds=seconds
-    ),
+    lambda seconds: msg("group_backup.query_timeout", t"the repository did not answer in {seconds:g} s"),
     kind=SERVICE,
 )
 _WORK = InAgent(

@@ -21,9 +21,7 @@ _PREFIX = "postgresql agent-request * *"
 _IN_AGENT = InAgent(
     msg("database_request.done", "done"),
     lambda seconds: msg(
-        "database_request.timed_out",
-        "no result after {seconds:g} s; check the state with 'hasys postgresql status'",
-        seconds=seconds,
+        "database_request.timed_out", t"no result after {seconds:g} s; check the state with 'hasys postgresql status'"
     ),
     kind="postgresql",
 )

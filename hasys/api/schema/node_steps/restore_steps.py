@@ -9,7 +9,7 @@ from hasys.model.quarantined_data import EntrySummary
 _PREFIX = "data restore-step *"
 _IN_AGENT = InAgent(
     msg("data_restore.step_done", "done"),
-    lambda seconds: msg("data_restore.step_timed_out", "no reply within {seconds:g} s", seconds=seconds),
+    lambda seconds: msg("data_restore.step_timed_out", t"no reply within {seconds:g} s"),
     kind="replicated_directory",
 )
 

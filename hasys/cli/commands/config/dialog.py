@@ -44,7 +44,7 @@ class ChangeOptions:
             "disruptive": disruptive and bool(changes),
         }
         if not changes:
-            self._finish(msg("config.unchanged", "{target} already has these settings", target=target))
+            self._finish(msg("config.unchanged", t"{target} already has these settings"))
             return False
         if self.output == "text":
             absent = translate(msg("config.not_set", "(not set)"))
@@ -56,7 +56,7 @@ class ChangeOptions:
             self._finish(msg("config.dry_run", "dry run: nothing was changed"))
             return False
         if disruptive and not self.yes and sys.stdin.isatty():
-            question = msg("config.confirm", "Change {target} now?", target=target)
+            question = msg("config.confirm", t"Change {target} now?")
             click.confirm(translate(question, err=True), abort=True, err=True)
         return True
 
@@ -65,7 +65,7 @@ class ChangeOptions:
 
     def done(self, target: str, notes: Sequence[str] = ()) -> None:
         """Report success. ``notes`` say what the user still has to do."""
-        self._finish(msg("config.changed", "changed the settings of {target}", target=target), notes, is_applied=True)
+        self._finish(msg("config.changed", t"changed the settings of {target}"), notes, is_applied=True)
 
     def _finish(self, result: str, notes: Sequence[str] = (), *, is_applied: bool = False) -> None:
         if self.output == "json":

@@ -104,7 +104,7 @@ async def _list_objects(cluster: ClusterClient, ref: Ref) -> Objects:
 
 def _require(objects: Objects, ref: Ref) -> pb.Object:
     if ref not in objects:
-        raise NotFound(msg("object_wait.missing", "{ref} does not exist", ref=ref))
+        raise NotFound(msg("object_wait.missing", t"{ref} does not exist"))
     return objects[ref]
 
 
@@ -204,8 +204,7 @@ def _change_answers(
         effects.append(
             msg(
                 "config.effect_module_upgrade",
-                "This also upgrades the module {module}, which resets the settings that it defines, as listed above.",
-                module=module,
+                t"This also upgrades the module {module}, which resets the settings that it defines, as listed above.",
             )
         )
     if options.confirm(name, changes, effects, disruptive=bool(disruptions) or not is_current):

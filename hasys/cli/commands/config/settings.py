@@ -147,7 +147,7 @@ def _resolve(target: str, group: str, *, is_read_only: bool = False) -> Ref | st
     if ref.kind in ("Cluster", "Node"):
         return _CLUSTER if ref.kind == "Cluster" else str(ref) if ref.name == _CLUSTER else ref.name
     if not KINDS[ref.kind].user_writable:
-        raise Refused(msg("cli_edit.read_only_kind", "objects of kind {kind} cannot be edited", kind=ref.kind))
+        raise Refused(msg("cli_edit.read_only_kind", t"objects of kind {ref.kind} cannot be edited"))
     return ref
 
 

@@ -105,7 +105,7 @@ def show(name: str) -> None:
         )
         meaning = localized(parameter.title)
         if condition:
-            meaning += " " + translate(msg("cli_module.only_with", "(only with {condition})", condition=condition))
+            meaning += " " + translate(msg("cli_module.only_with", t"(only with {condition})"))
         rows.append((parameter.standard_name, kind, default, meaning))
     print_table(("PARAMETER", "TYPE", "DEFAULT", "MEANING"), rows)
 
@@ -218,9 +218,8 @@ def upgrade(
         raise Refused(
             msg(
                 "cli_module.group_has_no_module",
-                "group {group} was not created from a module; edit its manifest instead: 'hasys config get group "
-                "{group} -o yaml'",
-                group=group,
+                t"group {group} was not created from a module; edit its manifest instead: 'hasys config get group "
+                t"{group} -o yaml'",
             )
         )
     definition = sources.load_module(name or installed.name, partial(_confirm_trust_in_signer, key))
@@ -396,7 +395,7 @@ def _install(
     if out is not None:
         create_and_sync_file(out, plan.manifest, PUBLIC_MODE)
         for step in plan.steps:
-            print_message(msg("cli_module.step_on_every_server", "  on every server: {step}", step=step))
+            print_message(msg("cli_module.step_on_every_server", t"  on every server: {step}"))
         print_message(msg("cli_module.now_apply", "  now: hasys apply -f {path} --wait", path=shell_word(out)))
         return
     manifests = run_with_client(lambda cluster: manifests_to_apply(cluster, plan))

@@ -28,7 +28,7 @@ def parse_set_arguments(settings: Sequence[str], module: Module) -> dict[str, st
     for setting in settings:
         name, equals, value = setting.partition("=")
         if not equals:
-            raise Refused(msg("cli_module.invalid_setting", "--set {setting}: expected name=value", setting=setting))
+            raise Refused(msg("cli_module.invalid_setting", t"--set {setting}: expected name=value"))
         name, value = api_answer(module.name, name, value)
         if name not in names:
             raise Refused(

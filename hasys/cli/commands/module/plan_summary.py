@@ -16,7 +16,7 @@ def print_install_summary(plan: InstallPlan, group: str, manifests: Manifests) -
     """Print one line for each object, the preparation, and the effects on clients and on existing data."""
     first, *others = plan.nodes
     names = ", ".join(plan.nodes)
-    print_message(msg("cli_module.plan_group", "group {group} on {names}:", group=group, names=names))
+    print_message(msg("cli_module.plan_group", t"group {group} on {names}:"))
     members = [obj for obj in manifests.objects if ref_of(obj).group]
     for obj in members:
         print_message(f"  {ref_of(obj).kind:<20} {ref_of(obj).name}  {_subject(obj)}".rstrip())
@@ -31,13 +31,12 @@ def print_install_summary(plan: InstallPlan, group: str, manifests: Manifests) -
             )
         )
     for step in plan.steps:
-        print_message(msg("cli_module.plan_step", "first, on {names}: {step}", names=names, step=step))
+        print_message(msg("cli_module.plan_step", t"first, on {names}: {step}"))
     if any(ref_of(obj).kind in SERVICE_KINDS for obj in members):
         print_message(
             msg(
                 "cli_module.plan_outage",
-                "The service will be stopped on {names}. Clients are disconnected until hasys has started it again.",
-                names=names,
+                t"The service will be stopped on {names}. Clients are disconnected until hasys has started it again.",
             )
         )
     replicated = [obj for obj in members if obj.HasField("replicated_directory")]

@@ -44,10 +44,8 @@ def load_module(name: str, confirm_signer: Callable[[str, str], bool] | None) ->
             raise Refused(
                 msg(
                     "cli_module.untrusted_signer",
-                    "{name} is signed by {key}; verify this fingerprint with the module's author, then add "
-                    "--key '{key}'",
-                    name=name,
-                    key=key,
+                    t"{name} is signed by {key}; verify this fingerprint with the module's author, then add "
+                    t"--key '{key}'",
                 )
             )
         replace_file(_trusted_keys_file(), "".join(f"{fingerprint}\n" for fingerprint in (*trusted, key)).encode())

@@ -103,7 +103,7 @@ def prepare(
         )
     if users := mount_points.describe_bypassing_writers([path] if path else []):
         stop_hint = (
-            msg("cli_new.disable_unit", "run 'systemctl disable --now {unit}' on every server", unit=unit)
+            msg("cli_new.disable_unit", t"run 'systemctl disable --now {unit}' on every server")
             if unit
             else msg("cli_new.stop_process", "stop it")
         )
@@ -118,19 +118,15 @@ def _inspect_file(path: str, directory: str) -> SingleFile:
     if fault := check_persistent_file(path) or check_replicable_file(path):
         raise click.UsageError(fault)
     if directory and is_within(path, directory):
-        raise click.UsageError(
-            msg(
-                "cli_new.file_in_directory", "{path} is inside {directory}; omit --file", path=path, directory=directory
-            )
-        )
+        raise click.UsageError(msg("cli_new.file_in_directory", t"{path} is inside {directory}; omit --file"))
     content = ManagedFile(path).read().content
     if content is None:
-        raise Refused(msg("cli_new.file_missing", "{path} does not exist on this server", path=path))
+        raise Refused(msg("cli_new.file_missing", t"{path} does not exist on this server"))
     to_stored_text(path, content)
     ManagedFile(path).require_public()
     try:
         return SingleFile(path, Path(path).owner(), Path(path).group(), Path(path).stat().st_mode & 0o777)
     except KeyError:
         raise Refused(
-            msg("cli_new.file_owner_unnamed", "the owner or the group of {path} has no name; run chown", path=path)
+            msg("cli_new.file_owner_unnamed", t"the owner or the group of {path} has no name; run chown")
         ) from None

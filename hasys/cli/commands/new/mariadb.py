@@ -30,12 +30,9 @@ def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_
     echo(
         msg(
             "cli_new.mariadb_summary",
-            "{directory}: MariaDB with an empty database; {file}: its address and server for group {group}",
-            directory=directory,
-            file=file,
-            group=volume.group,
+            t"{directory}: MariaDB with an empty database; {file}: its address and server for group {volume.group}",
         )
     )
     addresses.report_site_address_hints(echo, file)
     echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=shell_word(file)))
-    echo(msg("cli_new.then_mariadb", "  then: mariadb --defaults-file={login_file}", login_file=login_file))
+    echo(msg("cli_new.then_mariadb", t"  then: mariadb --defaults-file={login_file}"))

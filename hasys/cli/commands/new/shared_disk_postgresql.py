@@ -32,11 +32,7 @@ def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, wi
     echo(
         msg(
             "cli_new.shared_disk_summary",
-            "{device}: PostgreSQL {version} with an empty database; {file}: group {group}, which runs it",
-            device=device,
-            version=version,
-            file=file,
-            group=group,
+            t"{device}: PostgreSQL {version} with an empty database; {file}: group {group}, which runs it",
         )
     )
     if not will_apply:

@@ -92,9 +92,7 @@ def setup(
 
 def _describe_setup(name: str, result: workflow.SetupResult) -> Iterator[str]:
     spec = result.spec
-    yield msg(
-        "cli_postgresql_backup.set_up", "{name} uses the pgBackRest stanza {stanza}", name=name, stanza=spec.stanza
-    )
+    yield msg("cli_postgresql_backup.set_up", t"{name} uses the pgBackRest stanza {spec.stanza}")
     if spec.read_only and not result.is_foreign:
         yield read_only_message(name, spec.stanza)
         return
@@ -117,15 +115,13 @@ def _describe_setup(name: str, result: workflow.SetupResult) -> Iterator[str]:
     if result.is_foreign:
         yield msg(
             "cli_postgresql_backup.foreign",
-            "the stanza belongs to another database, so nothing is archived yet; restore that database with 'hasys "
-            "postgresql restore {name} --latest', or choose another --stanza",
-            name=name,
+            t"the stanza belongs to another database, so nothing is archived yet; restore that database with 'hasys "
+            t"postgresql restore {name} --latest', or choose another --stanza",
         )
     elif result.needs_restart:
         yield msg(
             "cli_postgresql_backup.restart",
-            "archiving and backups begin after a restart of PostgreSQL; run 'hasys postgresql restart {name}'",
-            name=name,
+            t"archiving and backups begin after a restart of PostgreSQL; run 'hasys postgresql restart {name}'",
         )
 
 
@@ -143,7 +139,7 @@ def run(name: str, backup_type: str, timeout: float) -> None:
     continues if you interrupt the command.
     """
     label = run_even_alone(lambda cluster: workflow.run_backup(cluster, name, backup_type, timeout))
-    echo(msg("cli_postgresql_backup.completed", "backup {label} is complete", label=label))
+    echo(msg("cli_postgresql_backup.completed", t"backup {label} is complete"))
 
 
 @backup.command("list", short_help="List the backups, and show when the next one is due.")
@@ -169,9 +165,7 @@ def disable(name: str, yes: bool) -> None:
     Your own archive settings apply again. The repository and its backups are kept.
     """
     if not yes:
-        question = msg(
-            "cli_postgresql_backup.confirm_disable", "Stop archiving the WAL of {name} and backing it up?", name=name
-        )
+        question = msg("cli_postgresql_backup.confirm_disable", t"Stop archiving the WAL of {name} and backing it up?")
         click.confirm(translate(question, err=True), abort=True, err=True)
     run_with_client(lambda cluster: workflow.turn_off_backups(cluster, name))
-    echo(msg("cli_postgresql_backup.disabled", "backups of {name} are off; the repository was not changed", name=name))
+    echo(msg("cli_postgresql_backup.disabled", t"backups of {name} are off; the repository was not changed"))

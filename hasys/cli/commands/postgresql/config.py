@@ -161,11 +161,9 @@ def share(name: str, off: bool, yes: bool) -> None:
 
     run_with_client(apply)
     echo(
-        msg("cli_postgresql.unshared", "each server of {group} now keeps its own configuration", group=servers.group)
+        msg("cli_postgresql.unshared", t"each server of {servers.group} now keeps its own configuration")
         if off
         else msg(
-            "cli_postgresql.shared",
-            "the standbys of {group} now follow the configuration of the primary",
-            group=servers.group,
+            "cli_postgresql.shared", t"the standbys of {servers.group} now follow the configuration of the primary"
         )
     )

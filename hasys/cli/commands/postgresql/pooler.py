@@ -90,7 +90,7 @@ def _parse_assignment(text: str) -> tuple[str, str]:
 
 def _remove(group: str, yes: bool) -> None:
     if not yes:
-        question = msg("cli_pooler.confirm_remove", "Delete group {group} and disconnect its clients?", group=group)
+        question = msg("cli_pooler.confirm_remove", t"Delete group {group} and disconnect its clients?")
         click.confirm(translate(question, err=True), abort=True, err=True)
 
     async def delete(cluster: ClusterClient) -> None:
@@ -98,7 +98,7 @@ def _remove(group: str, yes: bool) -> None:
         await wait_until_gone(cluster, [Ref("Group", "", group)], REMOVE_TIMEOUT_SECONDS)
 
     run_with_client(delete)
-    echo(msg("unprotect.deleted", "deleted group {group}", group=group))
+    echo(msg("unprotect.deleted", t"deleted group {group}"))
 
 
 def _addresses_of(installed: InstalledPooler) -> list[str]:

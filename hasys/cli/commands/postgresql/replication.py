@@ -44,8 +44,7 @@ def replication(
     if mode == "Asynchronous" and not yes:
         question = msg(
             "cli_postgresql.confirm_asynchronous",
-            "In asynchronous mode, a failover of {name} can lose acknowledged commits. Continue?",
-            name=name,
+            t"In asynchronous mode, a failover of {name} can lose acknowledged commits. Continue?",
         )
         click.confirm(translate(question, err=True), abort=True, err=True)
     if change != ReplicationChange():

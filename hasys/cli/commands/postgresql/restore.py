@@ -127,7 +127,7 @@ def _cancel(group: str, output: str) -> None:
     elif nodes:
         echo(msg("cli_restore_database.cancelled", "cancelled the restore on {names}", names=", ".join(nodes)))
     else:
-        echo(msg("cli_restore_database.nothing_to_cancel", "{group} has no unfinished restore", group=group))
+        echo(msg("cli_restore_database.nothing_to_cancel", t"{group} has no unfinished restore"))
 
 
 def _prepare(job: Restore) -> RecoveryResult:
@@ -172,8 +172,7 @@ def _prepare(job: Restore) -> RecoveryResult:
         echo(
             msg(
                 "cli_restore_database.other_cluster",
-                "warning: the backup comes from another database cluster than the one that {group} runs now",
-                group=job.group,
+                t"warning: the backup comes from another database cluster than the one that {job.group} runs now",
             ),
             err=True,
         )
@@ -181,8 +180,7 @@ def _prepare(job: Restore) -> RecoveryResult:
         echo(
             msg(
                 "cli_restore_database.own_commits_missing",
-                "warning: {group} does not archive into this stanza, so the result has none of its own commits",
-                group=job.group,
+                t"warning: {job.group} does not archive into this stanza, so the result has none of its own commits",
             ),
             err=True,
         )
@@ -208,7 +206,7 @@ def _confirm(job: Restore) -> None:
 
 @multi_step(on_hangup="finish")
 def _install(job: Restore, prepared: RecoveryResult) -> RecoveryResult:
-    echo(msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=job.group), err=True)
+    echo(msg("cli_restore_database.installing", t"stopping {job.group} and replacing its data"), err=True)
     try:
         return run_with_client(lambda cluster: job.install(cluster, prepared))
     except KeyboardInterrupt, Unavailable, Unknown:  # The group may be stopped.
@@ -268,7 +266,7 @@ def _print_result(job: Restore, result: RecoveryResult, output: str, *, is_insta
             )
         )
     else:
-        echo(msg("cli_restore_database.dry_run", "the restore would succeed; {group} is unchanged", group=job.group))
+        echo(msg("cli_restore_database.dry_run", t"the restore would succeed; {job.group} is unchanged"))
 
 
 def _format_last_commit(result: RecoveryResult) -> str:

@@ -26,8 +26,7 @@ def slots(name: str, output: str) -> None:
         raise Refused(
             msg(
                 "cli_postgresql.slots_unknown",
-                "the slots of {name} are unknown because no primary is running; see 'hasys status'",
-                name=name,
+                t"the slots of {name} are unknown because no primary is running; see 'hasys status'",
             )
         )
     survivals = slot_survival(database)

@@ -66,7 +66,7 @@ def upgrade(
     if version is None:
         (_roll_back if rollback else _finish)(target, yes=yes)
     elif version == target.major_version:
-        echo(msg("cli_upgrade.already", "{name} already uses PostgreSQL {version}", name=name, version=version))
+        echo(msg("cli_upgrade.already", t"{name} already uses PostgreSQL {version}"))
         if target.change.previous_cluster and not rehearse:
             _complete(target)
     else:
@@ -84,26 +84,23 @@ def _check(target: Target, request: StepRequest, *, skip_rehearsal: bool) -> Non
     if skip_rehearsal:
         return
     node = workflow.choose_rehearsal_node(target)
-    echo(msg("cli_upgrade.rehearsing", "rehearsing the upgrade on a copy of the replica on {node}", node=node))
+    echo(msg("cli_upgrade.rehearsing", t"rehearsing the upgrade on a copy of the replica on {node}"))
     seconds = run_with_client(lambda cluster: workflow.rehearse(cluster, target, request))
     if request.copy:
         echo(
             msg(
                 "cli_upgrade.rehearsed_copy",
-                "the rehearsal succeeded; pg_upgrade took {seconds:.1f} s and copied the data files",
-                seconds=seconds,
+                t"the rehearsal succeeded; pg_upgrade took {seconds:.1f} s and copied the data files",
             )
         )
     else:
-        echo(msg("cli_upgrade.rehearsed", "the rehearsal succeeded; pg_upgrade took {seconds:.1f} s", seconds=seconds))
+        echo(msg("cli_upgrade.rehearsed", t"the rehearsal succeeded; pg_upgrade took {seconds:.1f} s"))
 
 
 def _upgrade(target: Target, request: StepRequest, *, yes: bool) -> None:
     question = msg(
         "cli_upgrade.confirm",
-        "Upgrade {name} to PostgreSQL {version}? The database is unavailable while pg_upgrade runs.",
-        name=target.name,
-        version=request.version,
+        t"Upgrade {target.name} to PostgreSQL {request.version}? The database is unavailable while pg_upgrade runs.",
     )
     _confirm(question, yes=yes)
     advice = msg(
@@ -115,10 +112,7 @@ def _upgrade(target: Target, request: StepRequest, *, yes: bool) -> None:
         echo(
             msg(
                 "cli_upgrade.upgraded",
-                "{name} runs PostgreSQL {version}; it was unavailable for {seconds:.1f} s",
-                name=target.name,
-                version=request.version,
-                seconds=seconds,
+                t"{target.name} runs PostgreSQL {request.version}; it was unavailable for {seconds:.1f} s",
             )
         )
         _complete(run_with_client(lambda cluster: workflow.find_target(cluster, target.name)))
@@ -156,8 +150,7 @@ def _roll_back(target: Target, *, yes: bool) -> None:
     _confirm(question, yes=yes)
     advice = msg(
         "cli_upgrade.rollback_interrupted",
-        "{group} may be stopped; run this command again, and then 'hasys start {group}' if it still is",
-        group=target.group,
+        t"{target.group} may be stopped; run this command again, and then 'hasys start {target.group}' if it still is",
     )
     with _advice_on_interrupt(advice):
         run_with_client(lambda cluster: workflow.roll_back(cluster, target, node, echo))
@@ -188,21 +181,17 @@ def _finish(target: Target, *, yes: bool) -> None:
     )
     _confirm(question, yes=yes)
     _print_notes(run_with_client(lambda cluster: workflow.finish(cluster, target)))
-    echo(
-        msg("cli_upgrade.finished", "the upgrade is finished; {name} no longer needs {old}", name=target.name, old=old)
-    )
+    echo(msg("cli_upgrade.finished", t"the upgrade is finished; {target.name} no longer needs {old}"))
 
 
 def _print_follow_up(target: Target, cluster: str) -> None:
     if target.standbys:
-        echo(msg("cli_upgrade.redundancy", "'hasys status' shows when {group} is redundant again", group=target.group))
+        echo(msg("cli_upgrade.redundancy", t"'hasys status' shows when {target.group} is redundant again"))
     if not target.database.group.spec.module.name:
         echo(
             msg(
                 "cli_upgrade.manifest",
-                "if you keep a manifest of {group}, change its spec.cluster to {cluster}",
-                group=target.group,
-                cluster=cluster,
+                t"if you keep a manifest of {target.group}, change its spec.cluster to {cluster}",
             )
         )
 

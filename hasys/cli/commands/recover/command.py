@@ -83,9 +83,7 @@ class _Consent:
             return
         if self.yes or not _is_interactive():
             flags = "--yes --accept-loss" if loses_data else "--yes"
-            raise Refused(
-                msg("recover.not_confirmed", "not confirmed; answer on a terminal, or use {flags}", flags=flags)
-            )
+            raise Refused(msg("recover.not_confirmed", t"not confirmed; answer on a terminal, or use {flags}"))
         if loses_data:
             question = msg("recover.ask_loss", "To continue and LOSE DATA, type yes")
         elif risks:
@@ -171,8 +169,7 @@ def _find_member(path: Path | None, *, is_required: bool) -> NodeConfig | None:
         warn(
             msg(
                 "recover.invalid_config",
-                "{error}; until this file is corrected, a recovery from this machine needs a majority of the members",
-                error=error,
+                t"{error}; until this file is corrected, a recovery from this machine needs a majority of the members",
             )
         )
         return None
@@ -193,9 +190,7 @@ def _run(
         return
     taken = {*(confirmed or ()), *(risk for step in recovery.tried for risk in step.risks)}
     if names := ", ".join(plan.left_alone):
-        text = msg(
-            "recover.incomplete", "The recovery is not complete. These groups are still down: {names}.", names=names
-        )
+        text = msg("recover.incomplete", t"The recovery is not complete. These groups are still down: {names}.")
         if not all(plan.left_alone.values()):
             raise Refused(text)
         echo(text)
@@ -203,9 +198,8 @@ def _run(
         echo(
             msg(
                 "recover.next_steps",
-                "The recovery is complete. Next, repair these machines and their network, and then power them on: "
-                "{names}. 'hasys status' shows when the services are protected again.",
-                names=names,
+                t"The recovery is complete. Next, repair these machines and their network, and then power them on: "
+                t"{names}. 'hasys status' shows when the services are protected again.",
             )
         )
 
@@ -372,9 +366,8 @@ def _check_others_are_silent(config: NodeConfig, plan: mode.StandalonePlan) -> N
         raise Refused(
             msg(
                 "standalone.servers_respond",
-                "hasys is running on {names}, and could start the same groups there; use 'hasys "
-                "recover', or shut those machines down first",
-                names=names,
+                t"hasys is running on {names}, and could start the same groups there; use 'hasys "
+                t"recover', or shut those machines down first",
             )
         )
     if holders := addresses.find_other_holders(plan.resources, config.me):

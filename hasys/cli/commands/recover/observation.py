@@ -331,7 +331,7 @@ def describe_continuation(plan: survivor.ContinuationPlan, obstacles: dict[str, 
     node, risks = plan.config.name, list[Risk]()
     cause = ""
     if names := ", ".join(plan.informants):
-        cause = msg("recover.known_to_member", "according to {names}, another server has continued alone", names=names)
+        cause = msg("recover.known_to_member", t"according to {names}, another server has continued alone")
     for name, prospect in sorted(plan.groups.items()):
         if prospect is Prospect.UNCERTAIN:
             risks.append(unknown_loss(name, node))
@@ -344,8 +344,7 @@ def describe_continuation(plan: survivor.ContinuationPlan, obstacles: dict[str, 
     risks += nodes_off(plan.absent)  # The log can name a member that the agent has not heard of.
     note = msg(
         "recover.may_lack_changes",
-        "if you changed the configuration of hasys just before the outage, {node} may lack that change",
-        node=node,
+        t"if you changed the configuration of hasys just before the outage, {node} may lack that change",
     )
     return Takeover(Action.CONTINUE_ALONE, risks, obstacles, [note] if plan.may_lack_changes else [])
 

@@ -26,7 +26,7 @@ class SizeType(click.ParamType[int]):
         unit = "KMGT".find(text[-1:]) + 1
         if not text[:-1].isdecimal() or not unit or not int(text[:-1]):
             self.fail(
-                msg("cli_volume.invalid_size", "{value}: expected a size such as 500M, 10G or 1T", value=value),
+                msg("cli_volume.invalid_size", t"{value}: expected a size such as 500M, 10G or 1T"),
                 param,
                 ctx,
             )
@@ -54,8 +54,7 @@ def _parse_per_node_values(option: str, arguments: Sequence[str]) -> dict[str, s
         raise click.UsageError(
             msg(
                 "cli_volume.invalid_per_node_option",
-                "{option}: specify it once for both nodes, or once for each node, as in n1=...",
-                option=option,
+                t"{option}: specify it once for both nodes, or once for each node, as in n1=...",
             )
         )
     return values

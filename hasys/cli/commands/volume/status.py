@@ -28,11 +28,7 @@ async def print_status(cluster: ClusterClient, name: str, group: str, output: st
     matches = await list_volumes(cluster, name, group)
     if name and not matches:
         raise NotFound(
-            msg(
-                "cli_volume.not_found",
-                "replicated volume {name} not found; list them with 'hasys data status'",
-                name=name,
-            )
+            msg("cli_volume.not_found", t"replicated volume {name} not found; list them with 'hasys data status'")
         )
     reports = await asyncio.gather(*(query_states(cluster, volume) for volume in matches))
     if output == "json":

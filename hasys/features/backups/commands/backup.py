@@ -96,7 +96,7 @@ def set_up(
         dialog.show_host_key(key)
     if not dry_run:
         run_with_client(lambda cluster: setup.execute_setup(cluster, plan, files, dialog))
-        dialog.report(msg("cli_data.saved", "saved the backup settings of {group}", group=group))
+        dialog.report(msg("cli_data.saved", t"saved the backup settings of {group}"))
         if plan.facts:
             _back_up_now(group, dialog, is_first=True)
 
@@ -129,11 +129,7 @@ def _turn_off(data: GroupData, dialog: TerminalDialog, *, dry_run: bool) -> None
             raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
         run_with_client(lambda cluster: setup.turn_off(cluster, data))
     dialog.report(
-        msg(
-            "cli_postgresql_backup.disabled",
-            "backups of {name} are off; the repository was not changed",
-            name=data.name,
-        )
+        msg("cli_postgresql_backup.disabled", t"backups of {data.name} are off; the repository was not changed")
     )
     for command in setup.list_setup_commands(data):
-        dialog.report(msg("cli_data.turn_on_again", "to turn them on again, run: {command}", command=command))
+        dialog.report(msg("cli_data.turn_on_again", t"to turn them on again, run: {command}"))

@@ -63,7 +63,7 @@ def _execute(plan: Plan, dialog: TerminalDialog, command_line: str) -> None:
         warn(msg("cli_bare_restore.unfinished", "the restore is unfinished; the same command continues it"))
         raise
     names = ", ".join(source.name for source in plan.sources)
-    dialog.report(msg("cli_bare_restore.done", "restored {names}; see 'hasys status'", names=names))
+    dialog.report(msg("cli_bare_restore.done", t"restored {names}; see 'hasys status'"))
 
 
 def _format_command_line(request: Request, passphrase_file: Path | None, secret_file: Path | None) -> str:

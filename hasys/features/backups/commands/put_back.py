@@ -41,7 +41,7 @@ def put_back(subject: Subject, ids: Sequence[str], node: str, *, accept_loss: bo
         with multi_step(on_hangup="finish"):
             _finish(plan, run_even_alone(lambda cluster: heartbeat.during(job.install(cluster))))
     elif (database := plan.database) is not None:
-        echo(msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node))
+        echo(msg("data_restore.preparing", t"preparing the data on {plan.node}; nothing is changed yet"))
         prepared = run_even_alone(lambda cluster: heartbeat.during(database.prepare(cluster)))
         with multi_step(on_hangup="finish"):
             echo(msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=subject.name))
@@ -50,7 +50,7 @@ def put_back(subject: Subject, ids: Sequence[str], node: str, *, accept_loss: bo
 
 
 def _print_plan(plan: PutBack) -> None:
-    echo(msg("cli_put_back.heading", "From the quarantine of {node}:", node=plan.node))
+    echo(msg("cli_put_back.heading", t"From the quarantine of {plan.node}:"))
     for part in plan.parts:
         echo(
             msg(

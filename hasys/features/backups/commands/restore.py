@@ -177,7 +177,7 @@ def restore(
     elif "/" in group or (subject.databases and not subject.paths):
         _restore_database(group, options, undo=undo, wants_files=bool(paths or out))
     elif not subject.paths:
-        raise Refused(msg("cli_data_restore.no_data", "{group} has no replicated directory or database", group=group))
+        raise Refused(msg("cli_data_restore.no_data", t"{group} has no replicated directory or database"))
     elif undo:
         _restore_group(
             run_even_alone(lambda cluster: planning.plan_undo(cluster, subject, node, accept_loss=accept_loss)),
@@ -288,10 +288,8 @@ def _restore_group(plan: Plan, options: _Options, skipped: tuple[str, ...]) -> N
             echo(
                 msg(
                     "cli_data_restore.restored",
-                    "{group} is restored and runs on {node}; to return to the previous data, run "
-                    "'hasys data restore {group} --undo'",
-                    group=group,
-                    node=node,
+                    t"{group} is restored and runs on {node}; to return to the previous data, run "
+                    t"'hasys data restore {group} --undo'",
                 )
             )
 
@@ -408,9 +406,8 @@ def _advising_on_interruption(group: str) -> Iterator[None]:
         warn(
             msg(
                 "cli_data_restore.interrupted",
-                "the restore may be continuing; 'hasys status' shows its state, and "
-                "'hasys data restore {group} --cancel' ends it unless data is already being replaced",
-                group=group,
+                t"the restore may be continuing; 'hasys status' shows its state, and "
+                t"'hasys data restore {group} --cancel' ends it unless data is already being replaced",
             )
         )
         raise

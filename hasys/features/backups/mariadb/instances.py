@@ -61,7 +61,7 @@ class Instance:
             return LOGS_OUTSIDE
         for name in ("encrypt-binlog", "binlog-do-db", "binlog-ignore-db", "binlog-storage-engine"):
             if self.option(name, "off").lower() not in _OFF:
-                return msg("mariadb_replay.unsupported_option", "it uses the option {name}", name=name)
+                return msg("mariadb_replay.unsupported_option", t"it uses the option {name}")
         return ""
 
 

@@ -234,9 +234,8 @@ def unsuitable_backup(reason: str) -> Refused:
     return Refused(
         msg(
             "mariadb_replay.unsuitable_backup",
-            "the replay cannot begin at this backup, because {reason}; name an earlier one with --backup in addition "
-            "to --time",
-            reason=reason,
+            t"the replay cannot begin at this backup, because {reason}; name an earlier one with --backup in addition "
+            t"to --time",
         )
     )
 

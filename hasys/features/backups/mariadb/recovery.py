@@ -152,7 +152,7 @@ def recover_databases(request: Request, target: int, databases: Sequence[Path]) 
             _send(Note(text))
     if replays:
         time = format_second(request.snapshot_time)
-        text = msg("mariadb_replay.other_files", "all other files return to {time}, the time of the backup", time=time)
+        text = msg("mariadb_replay.other_files", t"all other files return to {time}, the time of the backup")
         _send(Note(text))
     return 0
 

@@ -23,11 +23,7 @@ class Target:
         self._path, real = path, Path(path).resolve()
         if any(is_write_protected(str(directory)) for directory in (real, *real.parents)):
             raise Refused(
-                msg(
-                    "data_restore.out_replicated",
-                    "{path} is in a replicated directory; choose a place outside it",
-                    path=path,
-                )
+                msg("data_restore.out_replicated", t"{path} is in a replicated directory; choose a place outside it")
             )
         with suppress(FileExistsError):
             os.makedirs(path, 0o700)
@@ -38,8 +34,7 @@ class Target:
                 raise Refused(
                     msg(
                         "data_restore.out_in_use",
-                        "{path} is not empty, or other users can write to it; choose a new directory",
-                        path=path,
+                        t"{path} is not empty, or other users can write to it; choose a new directory",
                     )
                 )
             self._fd = os.dup(fd)
@@ -55,9 +50,7 @@ class Target:
 
     def check_space(self, size: int = 1) -> None:
         if not has_space(self.partial, size):
-            raise Refused(
-                msg("data_restore.out_full", "{path} has too little free space; choose another disk", path=self._path)
-            )
+            raise Refused(msg("data_restore.out_full", t"{self._path} has too little free space; choose another disk"))
 
     def finish(self, expected_files: int) -> int:
         """Give the files their final paths, and return their number."""

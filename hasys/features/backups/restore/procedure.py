@@ -64,9 +64,7 @@ async def _obtain(marker: Marker, paths: Sequence[str], steps: Steps) -> Marker:
     covered = await steps.obtain(marker)
     for path in paths:
         if crc32(path.encode()) in marker.changed and path not in covered:
-            raise Refused(
-                msg("data_restore.still_mixed", "this backup lacks {path}, which is partly restored", path=path)
-            )
+            raise Refused(msg("data_restore.still_mixed", t"this backup lacks {path}, which is partly restored"))
     return replace(marker, changed=tuple(crc32(path.encode()) for path in covered))
 
 

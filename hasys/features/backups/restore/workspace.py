@@ -131,7 +131,7 @@ class Workspace:
         for path, root in self._underlying.items():
             with opened(None, f"{root}/.") as directory:
                 if RESTORE_MARKER in os.listxattr(directory):
-                    raise Refused(msg("directory_clone.restoring", "a restore of {path} is unfinished", path=path))
+                    raise Refused(msg("directory_clone.restoring", t"a restore of {path} is unfinished"))
                 times = (status.st_ctime for status in walk(directory, self._exclusion(path)))
                 changed = max(changed, os.fstat(directory).st_mtime, max(times, default=0.0))
                 device = os.fstat(directory).st_dev
@@ -340,7 +340,7 @@ def not_in_backup_error(group: str, path: str) -> NotFound:
 def _check_room_for_copy(path: str, root: str, size: int) -> None:
     inodes = os.statvfs(root)
     if not has_space(Path(root), size) or inodes.f_favail < inodes.f_files // 100:
-        raise Refused(msg("quarantine_restore.no_room", "the disk of {path} has no room for a copy", path=path))
+        raise Refused(msg("quarantine_restore.no_room", t"the disk of {path} has no room for a copy"))
 
 
 def _usage(directory: Path | str, exclusion: Exclusion = None) -> int:

@@ -115,7 +115,7 @@ class DrillCoordinator:
         self._clone = clone
         self._clone_list = data_dir / "drill.json"
         self._interrupted_message = msg(
-            "agent.drill_killed", "the drill was interrupted because its processes on {node} were terminated", node=node
+            "agent.drill_killed", t"the drill was interrupted because its processes on {node} were terminated"
         )
         self._load_backups = load_backups
         self._lock = anyio.Lock()
@@ -129,21 +129,14 @@ class DrillCoordinator:
     # ------------------------------------------------------------ public interface
     def abort_for_group_start(self, group: str) -> None:
         """Abort any running drill because ``group`` is starting on this node. This does not block."""
-        self._abort(
-            msg(
-                "agent.drill_preempted",
-                "the drill was aborted because {group} is starting on {node}",
-                group=group,
-                node=self._node,
-            )
-        )
+        self._abort(msg("agent.drill_preempted", t"the drill was aborted because {group} is starting on {self._node}"))
 
     def abort_if_released(self, name: str) -> None:
         """Abort a drill of a group that is deleted or stopped, after which its metadata and clones may be removed."""
         if self._running is not None and name in self._running.groups and self._cache.synced:
             group = self._cache.groups.get(name)
             if group is None or group.metadata.HasField("deleting"):
-                self._abort(msg("agent.drill_group_missing", "group {name} does not exist", name=name))
+                self._abort(msg("agent.drill_group_missing", t"group {name} does not exist"))
             elif group.status.assignment.stopped and name not in self._running.stopped_groups:
                 self._abort(
                     msg("agent.drill_group_stopped", "the drill was aborted because {group} was stopped", group=name)
@@ -188,7 +181,7 @@ class DrillCoordinator:
                 )
             )
         if self._lock.locked():
-            raise Refused(msg("agent.drill_busy", "another drill is running on {node}", node=self._node))
+            raise Refused(msg("agent.drill_busy", t"another drill is running on {self._node}"))
         async with self._lock:
             drill, result = self._prepare(groups), pb.DrillReport()
             drill.options, drill.on_kept = options or DrillOptions(), on_kept
@@ -249,11 +242,7 @@ class DrillCoordinator:
         """Check the groups and collect their objects. Raises ``Refused`` if they cannot be drilled here."""
         if not self._cache.synced:
             raise Refused(
-                msg(
-                    "agent.drill_cache_not_synced",
-                    "{node} has not received the groups from the store yet",
-                    node=self._node,
-                )
+                msg("agent.drill_cache_not_synced", t"{self._node} has not received the groups from the store yet")
             )
         objects: list[pb.Object] = []
         directories: dict[str, str] = {}
@@ -294,26 +283,18 @@ class DrillCoordinator:
         """Raise ``Refused`` if the group cannot be drilled on this node."""
         group = self._cache.groups.get(name)
         if group is None:
-            raise Refused(msg("agent.drill_group_missing", "group {name} does not exist", name=name))
+            raise Refused(msg("agent.drill_group_missing", t"group {name} does not exist"))
         if group.spec.mode == pb.GroupSpec.Farm:
             raise Refused(
-                msg(
-                    "agent.drill_farm",
-                    "cannot drill {name}: it is a farm, which already runs on all of its nodes",
-                    name=name,
-                )
+                msg("agent.drill_farm", t"cannot drill {name}: it is a farm, which already runs on all of its nodes")
             )
         if self._node not in [node.name for node in group.spec.nodes]:
-            raise Refused(
-                msg("agent.drill_foreign_node", "{node} is not a node of group {name}", node=self._node, name=name)
-            )
+            raise Refused(msg("agent.drill_foreign_node", t"{self._node} is not a node of group {name}"))
         if self._node in (group.status.assignment.node, group.status.assignment.previous_node):
             raise Refused(
                 msg(
                     "agent.drill_on_active",
-                    "{name} is on {node}; run the drill on a node that does not hold the group",
-                    name=name,
-                    node=self._node,
+                    t"{name} is on {self._node}; run the drill on a node that does not hold the group",
                 )
             )
         for resource in self._cache.resources(name).values():
@@ -500,8 +481,7 @@ class DrillCoordinator:
         raise Refused(
             msg(
                 "agent.drill_files_changing",
-                "the files change faster than they can be cloned ({error}); retry when the load is lower",
-                error=error,
+                t"the files change faster than they can be cloned ({error}); retry when the load is lower",
             )
         )
 

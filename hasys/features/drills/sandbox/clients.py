@@ -76,7 +76,5 @@ def run_client(run_dir: Path, group: str, command: Sequence[str]) -> int:
 
 def describe_no_sandbox(group: str) -> str:
     return msg(
-        "drill_sandbox.none",
-        "{group} has no running sandbox; start one with 'hasys doctor drill {group} --for 1h'",
-        group=group,
+        "drill_sandbox.none", t"{group} has no running sandbox; start one with 'hasys doctor drill {group} --for 1h'"
     )

@@ -143,7 +143,7 @@ def _find_memory_or_disk_shortage(directories: Sequence[str]) -> str:
         return msg("drill_sandbox.low_memory", "the machine is low on memory")
     for path in directories:
         if disk_space.is_nearly_full(path):
-            return msg("drill_sandbox.disk_nearly_full", "the file system of {path} is nearly full", path=path)
+            return msg("drill_sandbox.disk_nearly_full", t"the file system of {path} is nearly full")
     return ""
 
 

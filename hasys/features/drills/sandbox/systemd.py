@@ -99,10 +99,7 @@ class SandboxSystemctl(Systemctl):
             if code:
                 output = await self._explain_failure(unit, output)
                 return code, output if unit == words[-1] else msg(
-                    "drill_sandbox.required_unit_failed",
-                    "required unit {unit} failed to start: {output}",
-                    unit=unit,
-                    output=output,
+                    "drill_sandbox.required_unit_failed", t"required unit {unit} failed to start: {output}"
                 )
         return 0, ""
 

@@ -26,14 +26,10 @@ def describe_failed_command(properties: str) -> str:
         if int(status) in _SETUP_STATUSES:
             return msg(
                 "drill_sandbox.command_not_run",
-                "systemd cannot run {program} (status {status}, see 'man systemd.exec')",
-                program=program,
-                status=status,
+                t"systemd cannot run {program} (status {status}, see 'man systemd.exec')",
             )
         if int(status):
-            return msg(
-                "drill_sandbox.command_failed", "{program} exited with status {status}", program=program, status=status
-            )
+            return msg("drill_sandbox.command_failed", t"{program} exited with status {status}")
     return ""
 
 

@@ -63,11 +63,7 @@ def adopt(
         return
     if not node or os.geteuid() != 0:
         raise Refused(
-            msg(
-                "adoption.not_on_node",
-                "run this command as root on a member of the cluster on which {product} runs",
-                product=product,
-            )
+            msg("adoption.not_on_node", t"run this command as root on a member of the cluster on which {product} runs")
         )
     if local and not _is_handed_back(record := _select_one(local, product), dry_run=dry_run, timeout=timeout):
         _print_adopted(record)
@@ -77,7 +73,7 @@ def adopt(
 
 def _select_one(records: Sequence[pb.Adoption], product: str) -> pb.Adoption:
     if not records:
-        raise NotFound(msg("adoption.none", "no group was adopted from {product}", product=product))
+        raise NotFound(msg("adoption.none", t"no group was adopted from {product}"))
     if len(records) > 1:
         raise Refused(
             msg(
@@ -167,7 +163,7 @@ def _print_plan(plan: AdoptionPlan, product: str) -> None:
         print_message(msg("adoption.plan_objects", "These objects will be created:"))
         click.echo(f"\n{plan.result.render_objects()}")
     in_place = [
-        msg("adoption.plan_holder", "{group} is taken over on {node}, without a restart", group=group, node=node)
+        msg("adoption.plan_holder", t"{group} is taken over on {node}, without a restart")
         for group, node in sorted(plan.holders.items())
     ]
     stopped = msg(
@@ -221,7 +217,7 @@ def _revert(record: pb.Adoption, *, dry_run: bool, yes: bool, timeout: float) ->
             )
         )
     _delete_groups(record, timeout)
-    print_message(msg("adoption.reverted", "{product} manages the service again.", product=record.product))
+    print_message(msg("adoption.reverted", t"{record.product} manages the service again."))
 
 
 def _print_reversal_plan(record: pb.Adoption) -> None:

@@ -55,9 +55,7 @@ def _parse_macros(context: click.Context, parameter: click.Parameter, values: Se
 
 def _require_listed_node(option: str, node: str, nodes: Sequence[str]) -> None:
     if node and node not in (argument.partition("=")[0] for argument in nodes):
-        raise click.UsageError(
-            msg("cli_import.unlisted_node", "{option} must be one of the nodes that --node names", option=option)
-        )
+        raise click.UsageError(msg("cli_import.unlisted_node", t"{option} must be one of the nodes that --node names"))
 
 
 def _common_options[CommandFunction: Callable[..., object]](command: CommandFunction) -> CommandFunction:
@@ -96,9 +94,8 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
         raise Refused(
             msg(
                 "cli_import.no_keepalived_instance",
-                "{name} has no usable vrrp_instance or virtual_server, so nothing was imported; name a "
-                "keepalived.conf, or the file that it includes",
-                name=name,
+                t"{name} has no usable vrrp_instance or virtual_server, so nothing was imported; name a "
+                t"keepalived.conf, or the file that it includes",
             )
         )
     if not keepalived.has_service(result):
@@ -106,8 +103,7 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
         raise Refused(
             msg(
                 "cli_import.no_keepalived_address",
-                "{name} has no virtual address that can be imported; correct its virtual_ipaddress blocks",
-                name=name,
+                t"{name} has no virtual address that can be imported; correct its virtual_ipaddress blocks",
             )
         )
     with _naming_source(name):
@@ -143,8 +139,7 @@ def hasys_v5_(
         raise Refused(
             msg(
                 "cli_import.no_hasys_variables",
-                "{name} sets no HA_SYS variable, so nothing was imported; specify the file hasys_variable_opt.sh",
-                name=name,
+                t"{name} sets no HA_SYS variable, so nothing was imported; specify the file hasys_variable_opt.sh",
             )
         )
     _print_manifest(hasys_v5.translate(text, options), name)

@@ -125,7 +125,7 @@ class DetectingGroup(click.Group):
     def _detect(self, ctx: click.Context, operand: str) -> str:
         source = read_input(ctx, operand)
         if source.files is None and not source.text.strip():
-            raise Refused(msg("cli_import.empty", "{name} is empty", name=source.name))
+            raise Refused(msg("cli_import.empty", t"{source.name} is empty"))
         products = source.products
         if len(products) != 1:
             raise Refused(

@@ -77,7 +77,7 @@ def create_command(print_manifest: Callable[[ImportResult, str], None]) -> click
             raise Refused(
                 _incomplete(source.name, result)
                 if result.has_groups
-                else msg("pacemaker_import.nothing", "{name} has no resource that can be imported", name=source.name)
+                else msg("pacemaker_import.nothing", t"{source.name} has no resource that can be imported")
             )
         print_manifest(result, source.name)
         if result.losses:

@@ -156,8 +156,7 @@ def too_many_entries_error(limit: int) -> Refused:
     return Refused(
         msg(
             "importer.too_many_entries",
-            "the file has more than {limit} entries; import only the configuration, without logs or status",
-            limit=limit,
+            t"the file has more than {limit} entries; import only the configuration, without logs or status",
         )
     )
 
@@ -179,9 +178,7 @@ def node_argument_error(argument: str) -> str:
     if error := label_fault(name):
         return error
     if equals and not (priority.isdecimal() and len(priority) < 5 and int(priority) <= 1000):
-        return msg(
-            "importer.invalid_priority", "{argument}: the priority must be a number from 0 to 1000", argument=argument
-        )
+        return msg("importer.invalid_priority", t"{argument}: the priority must be a number from 0 to 1000")
     return ""
 
 

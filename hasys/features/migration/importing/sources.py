@@ -52,7 +52,7 @@ def read_archive(path: Path) -> Files:
                 _check_limits(path, count, total)
     except zipfile.BadZipFile, zlib.error, OSError, EOFError, RuntimeError, ValueError:
         raise Refused(
-            msg("importer.bad_archive", "{path} is damaged or encrypted; unpack it and name the directory", path=path)
+            msg("importer.bad_archive", t"{path} is damaged or encrypted; unpack it and name the directory")
         ) from None
     return dict(sorted(files.items()))
 

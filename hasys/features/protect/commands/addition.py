@@ -93,9 +93,7 @@ def _plan_change(request: Addition) -> ChangePlan | None:
     job_plan, gained_jobs = _plan_jobs(request, stored, profile)
     change = GroupChange(group, node, before, _edit(request, stored, profile, job_plan), sockets, jobs=gained_jobs)
     if change.after == before and not gained_jobs:
-        request.report.effects = [
-            msg("group_change.nothing_to_do", "{group} already has this; nothing was changed", group=group)
-        ]
+        request.report.effects = [msg("group_change.nothing_to_do", t"{group} already has this; nothing was changed")]
         print_message(request.report.effects[0])
         return None
     run_with_client(lambda cluster: checks.check_change(cluster, change))
@@ -163,10 +161,8 @@ def _edit(request: Addition, stored: Mapping[Ref, pb.Object], profile: ServicePr
             raise Refused(
                 msg(
                     "group_change.skips_layer",
-                    "{name} can be skipped only when its project is added; find its key with 'hasys doctor diff "
-                    "{group}', and run 'hasys doctor diff {group} --accept KEY'",
-                    name=name,
-                    group=group,
+                    t"{name} can be skipped only when its project is added; find its key with 'hasys doctor diff "
+                    t"{group}', and run 'hasys doctor diff {group} --accept KEY'",
                 )
             )
         editor.ignore(name)
@@ -183,7 +179,7 @@ def _print_plan(
     report.effects = effects.describe_effects(change, stored)
     report.restart_on = change.holder if layouts.needs_restart(change.before, change.after) else ""
     report.propose("".join((*report.effects, *(to_yaml(obj, status=False) for obj in objects))), objects)
-    print_message(msg("group_change.plan", "Proposed change of group {group}:", group=request.group))
+    print_message(msg("group_change.plan", t"Proposed change of group {request.group}:"))
     for line in (*(concat(unit, ": ", reason) for unit, reason in report.units.items()), *report.effects):
         print_message(concat("  ", line))
 

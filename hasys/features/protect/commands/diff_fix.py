@@ -58,8 +58,7 @@ def _propose(group: str, repairs: list[Repair], report: ProposalReport) -> None:
     """Fill in the report. Its fingerprint includes the direction, which a failover after the preview reverses."""
     report.standby_steps = {repair.plan.node: list(repair.plan.steps) for repair in repairs}
     report.effects = [
-        msg("cli_diff.direction", "{node} is changed to match {source}", node=item.plan.node, source=item.needs.source)
-        for item in repairs
+        msg("cli_diff.direction", t"{item.plan.node} is changed to match {item.needs.source}") for item in repairs
     ]
     report.propose(group, ())
     report.seal(f"{item.needs.source} {item.plan.node} {item.plan.fingerprint} {item.copies_jobs}" for item in repairs)
@@ -70,11 +69,7 @@ async def _plan(cluster: ClusterClient, group: str, report: ProposalReport) -> l
     reachable, stored = await reachable_servers(cluster), (await cluster.get("Group", group)).group
     if comparison.active not in reachable:
         raise Refused(
-            msg(
-                "cli_diff.no_source",
-                "group {group} has no Active to copy from; see 'hasys status {group}'",
-                group=group,
-            )
+            msg("cli_diff.no_source", t"group {group} has no Active to copy from; see 'hasys status {group}'")
         )
     # After a takeover without a leader, the comparison names the returning node until the leader adopts the group.
     reason = redundancy_reason(view := (await cluster.status(group)).groups[0])
@@ -91,5 +86,5 @@ async def _plan(cluster: ClusterClient, group: str, report: ProposalReport) -> l
         )
     standbys = [node.name for node in stored.spec.nodes if node.name != comparison.active]
     for node in (node for node in standbys if node not in reachable):
-        report.warn(msg("cli_diff.node_skipped", "warning: {node} is not Ready, so it is left out", node=node))
+        report.warn(msg("cli_diff.node_skipped", t"warning: {node} is not Ready, so it is left out"))
     return [await plan_repair(cluster, comparison, node) for node in standbys if node in reachable]

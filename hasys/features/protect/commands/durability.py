@@ -62,14 +62,11 @@ def _check_remotely(
     try:
         findings = run_with_client(lambda cluster: call_step(cluster, node, call))
     except CallError as error:  # As in a local inspection, a failure is no evidence of a risk.
-        findings = Findings(
-            warnings=(msg("risk.not_checked", "cannot check for settings that lose data: {error}", error=error),)
-        )
+        findings = Findings(warnings=(msg("risk.not_checked", t"cannot check for settings that lose data: {error}"),))
     refusal = msg(
         "risk.needs_local_root",
-        "hasys can change these settings only if root runs the command on {node}; run it there, change them "
-        "yourself, or add --keep-settings to accept the risk",
-        node=node,
+        t"hasys can change these settings only if root runs the command on {node}; run it there, change them "
+        t"yourself, or add --keep-settings to accept the risk",
     )
     _warn_or_refuse(findings, refusal, report, keeps_settings=keeps_settings)
 

@@ -168,7 +168,7 @@ def _describe_effects(
     for file in guest.files:
         source, target = file.source, file.target
         if file.is_copy:
-            yield msg("guest.effect_copy", "{source} is copied to {target}.", source=source, target=target)
+            yield msg("guest.effect_copy", t"{source} is copied to {target}.")
         elif (size := count_bytes_to_transfer(file)) >= _LARGE_BYTES:
             yield msg(
                 "guest.effect_transfer",
@@ -179,7 +179,7 @@ def _describe_effects(
                 target=target,
             )
         else:
-            yield msg("guest.effect_move", "{source} moves to {target}.", source=source, target=target)
+            yield msg("guest.effect_move", t"{source} moves to {target}.")
     if nodes[1:]:
         yield msg(
             "guest.effect_replicas",

@@ -29,12 +29,12 @@ def print_plan(units: Sequence[GeneratedUnit], report: ProposalReport) -> None:
         notes = [
             *item.notes,
             *(
-                msg("generated.line_note", "The start line at {location} becomes a comment.", location=line.location)
+                msg("generated.line_note", t"The start line at {line.location} becomes a comment.")
                 for line in item.origin.lines
             ),
             *(msg("generated.unit_note", "{unit} is stopped and disabled.", unit=name) for name in item.origin.units),
         ]
-        reason = msg("generated.reason", "hasys creates {unit}.", unit=item.unit)
+        reason = msg("generated.reason", t"hasys creates {item.unit}.")
         report.units[item.unit] = join_texts(" ", (reason, *notes))
         heading = msg("generated.new_unit", "New unit {path}:", path=item.files[0])
         text = indent(item.text.removeprefix(unit_files.HEADER))

@@ -138,7 +138,7 @@ def warn_of_errors(report: ProposalReport) -> Iterator[None]:
     try:
         yield
     except (OSError, ValueError) as error:
-        report.warn(msg("proof.inspection_failed", "the inspection for the proof is incomplete: {error}", error=error))
+        report.warn(msg("proof.inspection_failed", t"the inspection for the proof is incomplete: {error}"))
 
 
 def _find_drill_obstacle(

@@ -49,9 +49,7 @@ def print_applications(applications: Sequence[ApplicationSummary]) -> None:
         )
         if item.module:
             line += msg(
-                "protect.application_module",
-                "; it needs a module: run 'hasys protect --module {module}'",
-                module=item.module,
+                "protect.application_module", t"; it needs a module: run 'hasys protect --module {item.module}'"
             )
         print_message(line)
 
@@ -83,7 +81,7 @@ def print_service(profile: ServiceProfile) -> None:
 
 def print_group(group: str, objects: Sequence[pb.Object]) -> None:
     """Print one line for each part of the group."""
-    print_message(msg("protect.proposal", "Proposed group {group}:", group=group))
+    print_message(msg("protect.proposal", t"Proposed group {group}:"))
     rows = [(translate(label), translate(value)) for obj in objects for label, value in _describe_object(obj)]
     width = max(cell_len(label) for label, _ in rows)
     for label, value in rows:
@@ -105,7 +103,7 @@ def _describe_object(obj: pb.Object) -> Iterator[tuple[str, str]]:
             path = obj.config_file.spec.path
             yield (
                 msg("protect.label_file", "File"),
-                msg("protect.stored_file", "{path} (viewers of the group can read it)", path=path),
+                msg("protect.stored_file", t"{path} (viewers of the group can read it)"),
             )
         case "replicated_volume":
             yield storage, f"{obj.replicated_volume.spec.mount_point} (DRBD)"
@@ -132,7 +130,7 @@ def _describe_object(obj: pb.Object) -> Iterator[tuple[str, str]]:
 
 def _describe_monitor(monitor: pb.Monitor) -> str:
     if monitor.spec.HasField("tcp"):
-        return msg("protect.monitor_port", "TCP port {port}", port=monitor.spec.tcp.port)
+        return msg("protect.monitor_port", t"TCP port {monitor.spec.tcp.port}")
     if monitor.spec.HasField("process"):
         return msg("protect.monitor_process", "process {names}", names=", ".join(monitor.spec.process.names))
     return monitor.metadata.name

@@ -93,7 +93,7 @@ async def repeat_once[Result](step: Callable[[], Awaitable[Result]], on_warning:
     except Superseded, NotFound:
         raise
     except HasysError as error:
-        on_warning(msg("unprotect.repeating", "{error}; trying again", error=error))
+        on_warning(msg("unprotect.repeating", t"{error}; trying again"))
     await asyncio.sleep(REPEAT_SECONDS)
     return await step()
 
@@ -289,13 +289,9 @@ async def _reachable_nodes_of(cluster: Client, handback: Handback) -> list[str]:
 
 
 def _describe_unreachable_standby(node: str, handback: Handback) -> str:
-    notes = [msg("unprotect.standby_unreachable", "{node} is not reachable, and releases its replica later", node=node)]
+    notes = [msg("unprotect.standby_unreachable", t"{node} is not reachable, and releases its replica later")]
     notes += (
-        msg(
-            "unprotect.disable_database_later",
-            "then write 'manual' into /etc/postgresql/{name}/start.conf there",
-            name=name,
-        )
+        msg("unprotect.disable_database_later", t"then write 'manual' into /etc/postgresql/{name}/start.conf there")
         for name in handback.databases
         if not name.startswith("/")
     )

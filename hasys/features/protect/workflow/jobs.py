@@ -140,9 +140,7 @@ async def add_jobs(
         on_warning(
             msg(
                 "jobs.not_copied",
-                "the scheduled jobs were not copied to every node ({error}); run 'hasys doctor diff {group} --fix'",
-                error=error,
-                group=group,
+                t"the scheduled jobs were not copied to every node ({error}); run 'hasys doctor diff {group} --fix'",
             )
         )
 

@@ -75,7 +75,7 @@ async def plan_node(cluster: Client, node: str, offer: str, source: str) -> Stan
 
 def describe_plan(plan: StandbyPlan, source: str) -> list[str]:
     """Return the lines that show a plan, which are none if it has no steps."""
-    heading = msg("preparation.heading", "Changes to {node}, to match {source}:", node=plan.node, source=source)
+    heading = msg("preparation.heading", t"Changes to {plan.node}, to match {source}:")
     return [heading, *(concat("- ", step) for step in plan.steps)] if plan.steps else []
 
 

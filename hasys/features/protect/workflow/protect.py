@@ -157,8 +157,7 @@ async def require_new_group(cluster: Client, group: str) -> None:
         raise Refused(
             msg(
                 "protect.group_exists",
-                "group {group} already exists; choose another --group, or omit --address and --node to add to it",
-                group=group,
+                t"group {group} already exists; choose another --group, or omit --address and --node to add to it",
             )
         )
 
@@ -252,7 +251,7 @@ async def execute_protect(
             )
         await call_step(cluster, source, service_steps.forget(plan.group))
         for node in others:
-            on_progress(msg("protect.adding_node", "adding {node} to group {group}", node=node, group=plan.group))
+            on_progress(msg("protect.adding_node", t"adding {node} to group {plan.group}"))
             await check_unused(cluster, [node], profile.disks)  # It may have rebooted with its line in /etc/fstab.
             await take_over_units(cluster, node, profile)
         applied = await _apply(cluster, plan.manifest, timeout)

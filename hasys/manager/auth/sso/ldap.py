@@ -64,12 +64,7 @@ class LdapAuthenticator:
             match = re.search(r"\bdata ([0-9a-f]+)", str(error.message))
             if match and (reason := _ACCOUNT_ERRORS.get(match[1])):
                 raise Denied(
-                    msg(
-                        "ldap.login_refused",
-                        "{server} refused the login: {reason}",
-                        server=self._settings.server,
-                        reason=reason,
-                    )
+                    msg("ldap.login_refused", t"{self._settings.server} refused the login: {reason}")
                 ) from None
             return None
         except (LDAPException, OSError) as error:

@@ -171,14 +171,7 @@ class OidcProvider:
                 )
             ) from None
         except (JoseError, KeyError, ValueError) as error:
-            raise Denied(
-                msg(
-                    "oidc.response_invalid",
-                    "cannot verify the response of {issuer}: {error}",
-                    issuer=issuer,
-                    error=error,
-                )
-            ) from None
+            raise Denied(msg("oidc.response_invalid", t"cannot verify the response of {issuer}: {error}")) from None
 
     # ------------------------------------------------------------ blocking calls
     def _redeem_code(self, login: _PendingLogin, code: str) -> Mapping[str, Any]:
@@ -230,7 +223,7 @@ class OidcProvider:
         response.raise_for_status()
         document = response.json()
         if not isinstance(document, dict):
-            raise ValueError(msg("oidc.document_invalid", "{url} did not return a JSON object", url=url))
+            raise ValueError(msg("oidc.document_invalid", t"{url} did not return a JSON object"))
         return document
 
     def _oauth_session(self, redirect_uri: str) -> OAuth2Session:

@@ -73,25 +73,18 @@ def load_settings(path: Path) -> SignOnSettings:
             msg("sso.file_unreadable", "cannot read {path}: {output}", path=path, output=str(error).splitlines()[0])
         ) from None
     if not isinstance(raw, dict) or not raw or not raw.keys() <= {"openid", "ldap"}:
-        raise ConfigRefused(msg("sso.section_missing", "{path}: expected openid, ldap, or both", path=path))
+        raise ConfigRefused(msg("sso.section_missing", t"{path}: expected openid, ldap, or both"))
     openid = _parse_section(path, "openid", OpenID, raw["openid"]) if "openid" in raw else None
     ldap = _parse_section(path, "ldap", Ldap, raw["ldap"]) if "ldap" in raw else None
     if openid and not (openid.issuer.startswith("https://") or is_loopback(openid.issuer)):
         raise ConfigRefused(
-            msg(
-                "sso.issuer_not_https",
-                "{path}: openid.issuer: {issuer!r} must begin with https://",
-                path=path,
-                issuer=openid.issuer,
-            )
+            msg("sso.issuer_not_https", t"{path}: openid.issuer: {openid.issuer!r} must begin with https://")
         )
     if ldap and urlsplit(ldap.server).scheme not in ("ldap", "ldaps"):
         raise ConfigRefused(
             msg(
                 "sso.ldap_server_invalid",
-                "{path}: ldap.server: {server!r} must be ldaps://HOST, or ldap://HOST for StartTLS",
-                path=path,
-                server=ldap.server,
+                t"{path}: ldap.server: {ldap.server!r} must be ldaps://HOST, or ldap://HOST for StartTLS",
             )
         )
     if ldap and ldap.user.count("{name}") != 1:
@@ -134,24 +127,8 @@ def _parse_section[Section: ("OpenID", "Ldap")](
                 )
             )
         if not isinstance(value, str) or not value:
-            raise ConfigRefused(
-                msg(
-                    "sso.field_not_string",
-                    "{path}: {section}.{key}: must be a non-empty string",
-                    path=path,
-                    section=section,
-                    key=key,
-                )
-            )
+            raise ConfigRefused(msg("sso.field_not_string", t"{path}: {section}.{key}: must be a non-empty string"))
     for key, required in is_required.items():
         if required and key not in raw:
-            raise ConfigRefused(
-                msg(
-                    "sso.field_missing",
-                    "{path}: {section}.{key}: required field is missing",
-                    path=path,
-                    section=section,
-                    key=key,
-                )
-            )
+            raise ConfigRefused(msg("sso.field_missing", t"{path}: {section}.{key}: required field is missing"))
     return section_type(**raw)

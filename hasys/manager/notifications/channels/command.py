@@ -57,8 +57,7 @@ def check_command(command: pb.AlertCommand) -> None:
             raise Refused(
                 msg(
                     "contact.program_unsafe",
-                    "program: {path} must belong to root, have the mode 755, and not be a symbolic link",
-                    path=path,
+                    t"program: {path} must belong to root, have the mode 755, and not be a symbolic link",
                 )
             )
 
@@ -99,7 +98,7 @@ def _run_program(contact: pb.Contact, message: Message, recipient: str) -> str:
     except commands.CommandError as error:
         raise SendError(str(error)) from None
     output = format_response(result.stdout.replace(secret, "***") if secret else result.stdout)
-    status = msg("delivery.program_exited", "the program exited with status {status}", status=result.status)
+    status = msg("delivery.program_exited", t"the program exited with status {result.status}")
     summary = join_texts(": ", filter(None, (status, output)))
     if result.status:
         raise SendError(summary)

@@ -90,7 +90,7 @@ def check_template(contact: pb.Contact) -> None:
     for field, choices in _CHOICES.items():
         if getattr(template, field) not in choices:
             names = ", ".join(filter(None, choices))
-            raise Refused(msg("contact.choice_invalid", "{field}: must be one of {names}", field=field, names=names))
+            raise Refused(msg("contact.choice_invalid", t"{field}: must be one of {names}"))
     check_recipients(template.recipients)
     texts = "\n".join((template.url, template.headers, template.body))
     if len(texts) > _MAX_TEMPLATE_LENGTH:

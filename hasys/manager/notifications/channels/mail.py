@@ -84,7 +84,7 @@ def send(contact: pb.Contact, message: Message) -> str:
         if channel.security != "tls" or error.reason not in _PLAIN_TEXT_REASONS:
             raise
         raise SendError(
-            msg("delivery.no_implicit_tls", "port {port} does not start with TLS; choose STARTTLS", port=port)
+            msg("delivery.no_implicit_tls", t"port {port} does not start with TLS; choose STARTTLS")
         ) from None
     except smtplib.SMTPException as error:
         if isinstance(error.__context__, TimeoutError):

@@ -139,11 +139,7 @@ class DirectoryReplicaManager(ReplicaManager):
         worker = self._workers.get(group)
         if worker is None:
             raise Refused(
-                msg(
-                    "agent_directory.none_in_group",
-                    "group {group} has no replicated directory on this node",
-                    group=group,
-                )
+                msg("agent_directory.none_in_group", t"group {group} has no replicated directory on this node")
             )
         is_identical, report = await worker.verify_replicas()
         if not is_identical:
@@ -211,9 +207,7 @@ class DirectoryReplicaManager(ReplicaManager):
             raise Refused(
                 msg(
                     "agent_directory.no_replica",
-                    "{node} has no replica of the directories of {group}",
-                    node=self._context.local.node,
-                    group=group,
+                    t"{self._context.local.node} has no replica of the directories of {group}",
                 )
             )
         return worker

@@ -298,10 +298,8 @@ def describe_pending_change(state: State | None, desired: Settings | None) -> st
     ):
         return msg(
             "agent_directory.exclude_restart_needed",
-            "the change of 'exclude' takes effect at the group's next start; run 'hasys stop {group}', then "
-            "'hasys start {group} --to {node}'",
-            group=desired.group,
-            node=desired.node,
+            t"the change of 'exclude' takes effect at the group's next start; run 'hasys stop {desired.group}', then "
+            t"'hasys start {desired.group} --to {desired.node}'",
         )
     is_newly_exported = any(
         directory.exported and directory.name in in_use and not in_use[directory.name].exported
@@ -432,13 +430,13 @@ def in_sync_membership_events(
         yield (
             "PartnerJoined",
             after.epoch,
-            msg("agent_directory.replica_in_sync", "{node} is in sync and can take over", node=node),
+            msg("agent_directory.replica_in_sync", t"{node} is in sync and can take over"),
         )
     for node in sorted(before.members.keys() - after.members.keys()):
         reason = nodes[node].why if node in nodes else ""
         yield (
             "PartnerDropped",
             after.epoch,
-            msg("agent_directory.replica_dropped", "{node} is no longer in sync", node=node)
+            msg("agent_directory.replica_dropped", t"{node} is no longer in sync")
             + (concat(": ", reason) if reason else ""),
         )

@@ -475,9 +475,7 @@ class WorkerSupervisor:
             raise Refused(
                 msg(
                     "agent_directory.not_primary",
-                    "{node} is not the primary for the directories of {group}",
-                    node=self._context.local.node,
-                    group=self.group,
+                    t"{self._context.local.node} is not the primary for the directories of {self.group}",
                 )
             )
         others = set(state.copies.members) - {self._context.local.node}
@@ -531,17 +529,14 @@ class WorkerSupervisor:
             raise Refused(
                 msg(
                     "agent_directory.no_secondary",
-                    "{node} has no secondary replica of the directories of {group}",
-                    node=node,
-                    group=self.group,
+                    t"{node} has no secondary replica of the directories of {self.group}",
                 )
             )
         if state.notes.joining or not (self.is_member or state.notes.until):
             raise Refused(
                 msg(
                     "agent_directory.replica_incomplete",
-                    "the replica on {node} is incomplete; 'hasys data status' shows what it is waiting for",
-                    node=node,
+                    t"the replica on {node} is incomplete; 'hasys data status' shows what it is waiting for",
                 )
             )
         return state

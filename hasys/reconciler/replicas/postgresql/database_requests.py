@@ -31,9 +31,7 @@ def get_handlers(node: str, databases: PostgresReplicaManager) -> Handlers:
             for replica in databases.replicas_of(group):
                 if replica.ref.name == name:
                     return await function(replica, *args, **kwargs)
-            raise Refused(
-                msg("replica_rebuild.no_replica", "{node} has no such replica of {group}", node=node, group=group)
-            )
+            raise Refused(msg("replica_rebuild.no_replica", t"{node} has no such replica of {group}"))
 
         return step.handled_by(handle)
 
@@ -98,9 +96,7 @@ async def _restore_prepare(replica: ManagedReplica, target: RecoveryTarget) -> R
 
 async def _restore_commit(replica: ManagedReplica, target: RecoveryTarget) -> RecoveryResult | None:
     if not await replica.is_group_stopped():
-        raise Refused(
-            msg("postgresql_restore.group_started", "{group} was started during the restore", group=replica.ref.group)
-        )
+        raise Refused(msg("postgresql_restore.group_started", t"{replica.ref.group} was started during the restore"))
     return await _wait_for_restore(replica, target, commits=True)
 
 

@@ -148,9 +148,7 @@ class MajorUpgradeSteps:
 
     async def _switch(self, context: ReplicaContext, request: StepRequest) -> StepReport:
         if context.status.state is not ReplicaState.PRIMARY:
-            raise Refused(
-                msg("major_upgrade.not_primary", "the replica on {node} is not the primary", node=context.node)
-            )
+            raise Refused(msg("major_upgrade.not_primary", t"the replica on {context.node} is not the primary"))
         if not request.copy and not self._replica.record.standby_set.names:
             raise Refused(no_standby_message())
         switch, self.is_switching = VersionSwitch(context, request, self._replica.peers(), self._commit), True

@@ -143,7 +143,7 @@ class BackupRunner:
         self._state.set_warning("backup", "")
         self._context.record_event(
             "BackupCompleted",
-            msg("postgresql_backup.completed", "{label}, read from {node}", label=backup.label, node=node),
+            msg("postgresql_backup.completed", t"{backup.label}, read from {node}"),
         )
         if backup.has_page_errors:
             self._context.record_event("BackupFoundCorruption", backup.label)
@@ -183,9 +183,8 @@ class BackupRunner:
             raise Refused(
                 msg(
                     "postgresql_backup.repository_host_only",
-                    "pgBackRest takes backups only on its repository host; schedule them there, and run 'hasys "
-                    "postgresql backup setup {group} --full-every 0s'",
-                    group=self._context.quarantine_writer.group,
+                    t"pgBackRest takes backups only on its repository host; schedule them there, and run 'hasys "
+                    t"postgresql backup setup {self._context.quarantine_writer.group} --full-every 0s'",
                 )
             ) from None
         self._state.set_warning("fallback", fallback)
@@ -219,6 +218,5 @@ def _has_page_errors(backups: Sequence[Backup]) -> bool:
 def _page_errors_message(backup: Backup) -> str:
     return msg(
         "postgresql_backup.page_errors",
-        "backup {label} contains pages with a wrong checksum; 'pgbackrest info --set' lists the files",
-        label=backup.label,
+        t"backup {backup.label} contains pages with a wrong checksum; 'pgbackrest info --set' lists the files",
     )

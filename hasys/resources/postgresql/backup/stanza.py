@@ -50,6 +50,5 @@ def missing_stanza_message(tool: PgBackRest) -> str:
     """Return the error for a stanza that exists, or existed, but that this node does not find."""
     return msg(
         "postgresql_backup.stanza_missing",
-        "the backup repository of this node has no stanza {stanza}; all nodes need the same repository",
-        stanza=tool.spec.stanza,
+        t"the backup repository of this node has no stanza {tool.spec.stanza}; all nodes need the same repository",
     )

@@ -192,9 +192,7 @@ def _check_is_changeable(
             )
         )
     if not node_only and merging.is_node_setting(name, value):
-        raise Refused(
-            msg("postgresql_config.per_node", "{name} is set on each server separately; add --node", name=name)
-        )
+        raise Refused(msg("postgresql_config.per_node", t"{name} is set on each server separately; add --node"))
 
 
 def _not_serving_message(context: ReplicaContext) -> str:
@@ -206,14 +204,13 @@ def _not_serving_message(context: ReplicaContext) -> str:
 
 
 def _invalid_name_message(name: str) -> str:
-    return msg("postgresql_config.invalid_name", "{name!r} is not the name of a parameter", name=name)
+    return msg("postgresql_config.invalid_name", t"{name!r} is not the name of a parameter")
 
 
 def _location_message(name: str) -> str:
     return msg(
         "postgresql_config.location",
-        "to change {name}, stop the group, edit postgresql.conf on every server, and start the group",
-        name=name,
+        t"to change {name}, stop the group, edit postgresql.conf on every server, and start the group",
     )
 
 
@@ -289,9 +286,7 @@ async def _wait_for_lowered_limits(context: ReplicaContext) -> None:
     raise Refused(
         msg(
             "postgresql_config.limit_below_primary",
-            "a standby needs at least the {name} of its primary, which is {value}",
-            name=name,
-            value=value,
+            t"a standby needs at least the {name} of its primary, which is {value}",
         )
     )
 

@@ -161,8 +161,7 @@ def _create_directories(settings: ManagedConfig, names: Iterable[str]) -> None:
                 raise PermanentError(
                     msg(
                         "postgresql.quarantine_symlink",
-                        "{path} is a symbolic link that root did not create; remove it",
-                        path=path,
+                        t"{path} is a symbolic link that root did not create; remove it",
                     )
                 )
             if not path_exists(path):

@@ -410,9 +410,7 @@ class ConfigSharing:
 
 def _describe_unpublished(cause: str) -> str:
     return msg(
-        "postgresql_config.not_published",
-        "{cause}; the standbys keep the previous version until you correct this",
-        cause=cause,
+        "postgresql_config.not_published", t"{cause}; the standbys keep the previous version until you correct this"
     )
 
 

@@ -131,10 +131,7 @@ def _find_missing_file(cluster: PostgresCluster, values: Mapping[str, str]) -> s
             paths = (os.path.join(item, library).replace("$libdir", str(directory)) for item in search_path)
             if not any(is_regular_file(Path(cluster.data, path + suffix)) for path in paths for suffix in ("", ".so")):
                 return msg(
-                    "postgresql_config.library_missing",
-                    "{name} needs the library {library}, which is not installed",
-                    name=name,
-                    library=library,
+                    "postgresql_config.library_missing", t"{name} needs the library {library}, which is not installed"
                 )
     return ""
 

@@ -125,9 +125,7 @@ def check_entry(writer: QuarantineWriter, entry_id: str, current: CurrentHistory
     copy = replace(live, data=entry.location / "data")
     is_own = entry.complete and (entry.origin.group, entry.origin.resource) == (writer.group, writer.resource)
     if is_own and (version := read_file(copy.data / "PG_VERSION").strip()) not in ("", str(live.version)):
-        raise _unusable_error(
-            entry, msg("quarantine_restore.other_version", "it belongs to PostgreSQL {version}", version=version)
-        )
+        raise _unusable_error(entry, msg("quarantine_restore.other_version", t"it belongs to PostgreSQL {version}"))
     if not is_own or (control := control_data.read_control(copy)) is None or partial_copy.is_partial(entry.location):
         raise _unusable_error(entry, msg("quarantine_restore.not_whole", "it does not hold the whole database"))
     if find_postmasters(copy.data):
@@ -143,10 +141,8 @@ def check_entry(writer: QuarantineWriter, entry_id: str, current: CurrentHistory
         raise Refused(
             msg(
                 "quarantine_restore.same_timeline",
-                "entry {id} has the same timeline as the present database; begin a new one with "
-                "'hasys switchover {group}', and repeat this command",
-                id=entry.id,
-                group=writer.group,
+                t"entry {entry.id} has the same timeline as the present database; begin a new one with "
+                t"'hasys switchover {writer.group}', and repeat this command",
             )
         )
     _find_tablespaces(live, entry)

@@ -34,7 +34,7 @@ async def restore_replica(
     area, cluster = StagingArea(context.cluster, "clone"), context.cluster
 
     def on_progress(label: str, _: object) -> None:
-        message = msg("postgresql_restore.cloning", "restoring backup {label}: {cause}", label=label, cause=cause)
+        message = msg("postgresql_restore.cloning", t"restoring backup {label}: {cause}")
         context.set_state(ReplicaState.COPYING, message)
 
     recovery = Recovery(context, area, cluster.threads, on_progress, in_place=True, wal_dir=wal_dir)

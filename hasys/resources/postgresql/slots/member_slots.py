@@ -79,7 +79,7 @@ class MemberSlotPlanner:
 
     def _find_reason_to_drop(self, node: str, slot: Slot, position: int, limit: int, now: float) -> str:
         if slot.is_invalid:
-            return msg("postgresql.member_slot_invalidated", "PostgreSQL invalidated the slot of {node}", node=node)
+            return msg("postgresql.member_slot_invalidated", t"PostgreSQL invalidated the slot of {node}")
         if slot.restart_lsn and position - slot.restart_lsn > limit:
             return msg(
                 "postgresql.member_slot_too_large",

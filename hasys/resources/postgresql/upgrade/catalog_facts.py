@@ -125,9 +125,7 @@ async def run_client(context: ReplicaContext, host: str, program: str, *args: st
     result = await async_commands.run(argv, timeout=CLIENT_TIMEOUT, check=False, environment=environment, cwd="/")
     if result.status:
         output = " ".join(result.stderr.split())[-300:]
-        raise TemporaryError(
-            msg("major_upgrade.client_failed", "{program} failed: {output}", program=program, output=output)
-        )
+        raise TemporaryError(msg("major_upgrade.client_failed", t"{program} failed: {output}"))
     return result.stdout
 
 

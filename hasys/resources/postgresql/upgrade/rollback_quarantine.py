@@ -25,9 +25,7 @@ def quarantine_new_instance(writer: QuarantineWriter, state: UpgradeMarker) -> N
     Only what lies on another file system than the data directory is copied.
     """
     new, quarantine = state.new, writer.quarantine
-    reason = msg(
-        "major_upgrade.quarantine_reason", "the upgrade to PostgreSQL {version} was rolled back", version=new.version
-    )
+    reason = msg("major_upgrade.quarantine_reason", t"the upgrade to PostgreSQL {new.version} was rolled back")
     origin = Origin("PostgreSQL", writer.group, writer.resource, str(new.data), reason)
     parent = locations.beside(new.data, "quarantine")
     if parent.is_symlink() and parent.lstat().st_uid != 0:

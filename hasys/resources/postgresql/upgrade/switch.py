@@ -66,7 +66,7 @@ class VersionSwitch:
     async def _switch_stopped_server(self, state: UpgradeMarker, superuser: str) -> None:
         context, old = self._context, self._context.cluster
         self.stopped_at = anyio.current_time()
-        message = msg("major_upgrade.in_progress", "upgrading to PostgreSQL {version}", version=state.new.version)
+        message = msg("major_upgrade.in_progress", t"upgrading to PostgreSQL {state.new.version}")
         context.set_state(ReplicaState.STARTING, message)
         try:
             upgrade = await self._convert(state, superuser)

@@ -70,10 +70,8 @@ def describe_incomplete(package: str, group: str) -> str:
     """Return the note for a script that has failed without the data, or has reached its time limit."""
     return msg(
         "package_hook.script_incomplete",
-        "the script of {package} could not finish without the data of {group}. That is expected on a "
-        "Standby: the migration runs on the first Active that has this version",
-        package=package,
-        group=group,
+        t"the script of {package} could not finish without the data of {group}. That is expected on a "
+        t"Standby: the migration runs on the first Active that has this version",
     )
 
 

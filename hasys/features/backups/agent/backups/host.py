@@ -165,8 +165,7 @@ class AgentHost:
             raise Refused(
                 msg(
                     "group_backup.replica_not_current",
-                    "the replica on {node} is not known to be in sync; see 'hasys data status'",
-                    node=self.node,
+                    t"the replica on {self.node} is not known to be in sync; see 'hasys data status'",
                 )
             )
 
@@ -183,9 +182,7 @@ class AgentHost:
                 cause = str(e) or msg(
                     "agent.drill_timeout", "timed out after {seconds:g} s", seconds=METADATA_TIMEOUT_SECONDS
                 )
-                warnings.append(
-                    msg("group_backup.no_metadata", "the backup lacks the settings and software: {cause}", cause=cause)
-                )
+                warnings.append(msg("group_backup.no_metadata", t"the backup lacks the settings and software: {cause}"))
         return warnings
 
     def _list_restorable(self, previous: Snapshot, earlier: Sequence[Snapshot]) -> list[str]:
@@ -215,7 +212,7 @@ class AgentHost:
             raise Refused(hooks.unfinished_restore_message())
         if result.status:
             output = best_error_line(result.stderr) or result.status
-            raise Refused(msg("group_backup.survey_failed", "cannot examine the files: {output}", output=output))
+            raise Refused(msg("group_backup.survey_failed", t"cannot examine the files: {output}"))
         summary: Summary = dataclass_json.decode(Summary, result.stdout_bytes)
         return summary
 

@@ -305,9 +305,7 @@ class GroupSchedule:
             cause = get_prose(status, "failure")
             warnings = [
                 msg(
-                    "group_backup.standby_failed",
-                    "the Active took the backup because the Standby could not: {cause}",
-                    cause=cause,
+                    "group_backup.standby_failed", t"the Active took the backup because the Standby could not: {cause}"
                 ),
                 *warnings,
             ]

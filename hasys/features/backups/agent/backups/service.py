@@ -105,10 +105,8 @@ class BackupService:
             raise Refused(
                 msg(
                     "group_backup.not_on_node",
-                    "{node} knows of no backups of {group}; set them up with "
-                    "'hasys data backup {group} --repository REPOSITORY'",
-                    node=self._agent.node,
-                    group=group,
+                    t"{self._agent.node} knows of no backups of {group}; set them up with "
+                    t"'hasys data backup {group} --repository REPOSITORY'",
                 )
             )
         return self._groups[group]

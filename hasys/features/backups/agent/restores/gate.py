@@ -108,9 +108,7 @@ class Gate:
                 report_at = anyio.current_time() + PROGRESS_SECONDS
                 if installation is None or self.software.is_busy:
                     node = self._context.agent.node
-                    on_progress(
-                        msg("software_restore.restoring", "restoring settings and programs on {node}", node=node)
-                    )
+                    on_progress(msg("software_restore.restoring", t"restoring settings and programs on {node}"))
                 else:
                     on_progress(installation.report_progress())
         job.result()

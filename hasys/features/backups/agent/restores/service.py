@@ -84,7 +84,7 @@ class RestoreService:
 
     async def _handle(self, method: Callable[..., Awaitable[object]], group: str, *arguments: object) -> object:
         if group not in self._agent.cache.groups:
-            raise Refused(msg("placement.group_not_found", "group {group} does not exist", group=group))
+            raise Refused(msg("placement.group_not_found", t"group {group} does not exist"))
         try:
             return await method(self._get(group), *arguments)
         except OSError as e:

@@ -24,9 +24,9 @@ async def share_repository(cluster: Client, plan: Plan, warn: ProgressCallback) 
             if facts.missing_programs:
                 await call_step(cluster, node, steps.install(list(facts.missing_programs)))
             if not (await call_step(cluster, node, backup_steps.open_repository(repository, secrets, False))).id:
-                raise Refused(msg("bare_restore.repository_absent", "mount {repository} there", repository=repository))
+                raise Refused(msg("bare_restore.repository_absent", t"mount {repository} there"))
         except (CallError, Refused) as error:
-            warn(msg("bare_restore.no_access", "{node} cannot take backups yet: {error}", node=node, error=error))
+            warn(msg("bare_restore.no_access", t"{node} cannot take backups yet: {error}"))
 
 
 async def renew_credentials(cluster: Client, plan: Plan, source: GroupSource) -> None:

@@ -101,7 +101,7 @@ def _drop_former_nodes(result: Adaptation, nodes: Collection[str]) -> None:
         result.objects = layouts.without(result.objects, unused)
         names = ", ".join(map(str, unused))
         result.warnings.append(
-            msg("bare_restore.former_nodes", "left out, because they check only former servers: {names}", names=names)
+            msg("bare_restore.former_nodes", t"left out, because they check only former servers: {names}")
         )
 
 
@@ -109,7 +109,7 @@ def _drop(result: Adaptation, refs: Sequence[Ref]) -> None:
     before, result.objects = result.objects, layouts.without(result.objects, refs)
     if names := ", ".join(str(ref) for ref in before if ref not in result.objects):
         result.warnings.append(
-            msg("bare_restore.left_out", "left out, because the new servers lack their network: {names}", names=names)
+            msg("bare_restore.left_out", t"left out, because the new servers lack their network: {names}")
         )
 
 

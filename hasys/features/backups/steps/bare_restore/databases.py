@@ -28,7 +28,7 @@ async def restore_database(cluster: Client, name: str, time: float | None, on_pr
     database = await find_database(cluster, name)
     node = choose_node(database, await list_reachable_nodes(cluster), "", accept_loss=False)
     job = Restore(database, node, RecoveryTarget(datetime.fromtimestamp(time, UTC).isoformat() if time else ""))
-    on_progress(msg("bare_restore.restoring_database", "restoring the database {name}", name=name))
+    on_progress(msg("bare_restore.restoring_database", t"restoring the database {name}"))
     try:
         prepared = await job.prepare(cluster)
     except CallFailed as error:

@@ -111,9 +111,7 @@ class Plan:
         own, time = source.objects, self.database_time(source)
         if paths := ", ".join(spec.path for spec in layouts.directories(own).values()):
             size = format_bytes(source.snapshot.size_bytes)
-            yield msg(
-                "bare_restore.plan_directories", "restore the directories {paths} ({size})", paths=paths, size=size
-            )
+            yield msg("bare_restore.plan_directories", t"restore the directories {paths} ({size})")
         for spec in layouts.databases(own).values():
             target = describe_time(time) if time else msg("postgresql_restore.target_latest", "the end of the WAL")
             yield msg(
@@ -123,7 +121,7 @@ class Plan:
             yield msg("bare_restore.plan_quarantine", "keep any data that the servers have there in the quarantine")
         addresses = (spec.address for ref, spec in list_addresses(self.objects).items() if ref.group == source.name)
         if names := ", ".join((*layouts.added_units({}, own), *addresses)):
-            yield msg("bare_restore.plan_start", "start {names}", names=names)
+            yield msg("bare_restore.plan_start", t"start {names}")
         if source.has_own_snapshot:
             yield msg("bare_restore.plan_backups", "continue the backups, and delete none of the existing ones")
 
@@ -174,8 +172,7 @@ async def _choose_nodes(cluster: Client, config: NodeConfig) -> tuple[list[str],
     names = ", ".join(name for name in servers if name not in nodes)
     warning = msg(
         "bare_restore.nodes_left_out",
-        "these servers are down or at another site, so add them to the groups later: {names}",
-        names=names,
+        t"these servers are down or at another site, so add them to the groups later: {names}",
     )
     return nodes, [warning] if names else []
 
@@ -225,7 +222,7 @@ def _check_coverage(plan: Plan, source: GroupSource) -> None:
             )
         )
     if paths := ", ".join(group.spec.local_paths):
-        plan.warnings.append(msg("bare_restore.local_paths", "no backup has the local data in {paths}", paths=paths))
+        plan.warnings.append(msg("bare_restore.local_paths", t"no backup has the local data in {paths}"))
 
 
 async def _check_old_cluster(plan: Plan, source: GroupSource) -> None:

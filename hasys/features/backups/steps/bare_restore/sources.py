@@ -55,9 +55,7 @@ class SourceSearch:
         own = [item for item in self._snapshots if group in ("", item.group)]
         if not own:
             names = ", ".join(sorted({item.group for item in self._snapshots})) or "-"
-            raise NotFound(
-                msg("bare_restore.no_backups", "the repository has no such backup; its groups: {names}", names=names)
-            )
+            raise NotFound(msg("bare_restore.no_backups", t"the repository has no such backup; its groups: {names}"))
         chosen = select_snapshot(own, backup_id=backup_id, time=time)
         self._named, self._time = (chosen, chosen.time) if backup_id else (None, time)
         lost = [chosen] if group else selection.list_lost_groups(self._snapshots, self._present, self._time)

@@ -31,7 +31,7 @@ _DEVIATIONS = "deviations.json"
 
 
 def describe_omission(name: object, reason: object) -> str:
-    return msg("kit.omitted", "the backup lacks {name}: {reason}", name=name, reason=reason)
+    return msg("kit.omitted", t"the backup lacks {name}: {reason}")
 
 
 def _no_space(directory: Path) -> str:
@@ -74,7 +74,7 @@ def _copy(entry: Entry, copy: Path) -> None:
     with open(os.open(entry.path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as source:
         is_regular = stat.S_ISREG(os.fstat(source.fileno()).st_mode)
         if not is_regular or os.readlink(f"/proc/self/fd/{source.fileno()}") != entry.path:
-            raise OSError(msg("preparation.path_changed", "{path!r} has changed during the copy", path=entry.path))
+            raise OSError(msg("preparation.path_changed", t"{entry.path!r} has changed during the copy"))
         with replacing(copy, durable=entry.size > MAX_HASHED_BYTES) as target:
             if entry.size:  # The entry of a log has no size, and is created empty.
                 shutil.copyfileobj(source, target)

@@ -41,7 +41,7 @@ class Damage:
     def describe(self) -> Iterator[str]:
         plan = self.files
         if written := [entry.path for entry in plan.written]:
-            yield describe_paths(lambda names: msg("preparation.restore", "restore {names}", names=names), written)
+            yield describe_paths(lambda names: msg("preparation.restore", t"restore {names}"), written)
         if self.packaged:
             yield msg(
                 "kit.restore_packaged",

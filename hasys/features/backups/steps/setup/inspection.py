@@ -50,9 +50,8 @@ def _advise(config: NodeConfig, directories: list[str]) -> Iterator[str]:
         if disk.used > max(disk.free, shutil.disk_usage(config.data_dir).free):
             yield msg(
                 "backup_setup.restore_space",
-                "the disk of {path} is more than half full; a restore of the whole group needs free space for a "
-                "second copy of that directory",
-                path=path,
+                t"the disk of {path} is more than half full; a restore of the whole group needs free space for a "
+                t"second copy of that directory",
             )
 
 

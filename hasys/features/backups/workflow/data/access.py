@@ -55,7 +55,7 @@ async def install_programs(cluster: Client, facts: Mapping[str, NodeFacts], dial
         raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
     for node, found in facts.items():
         if found.missing_programs:
-            dialog.report(msg("backup_setup.installing", "installing packages on {node} ...", node=node))
+            dialog.report(msg("backup_setup.installing", t"installing packages on {node} ..."))
             await call_step(cluster, node, steps.install(list(found.missing_programs)))
 
 

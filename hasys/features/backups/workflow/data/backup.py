@@ -104,20 +104,19 @@ async def _back_up_databases(cluster: Client, data: GroupData, report: ProgressC
 
 
 async def _back_up_database(cluster: Client, name: str, report: ProgressCallback) -> None:
-    report(msg("data_backup.starting_database", "backing up PostgreSQL {name} ...", name=name))
+    report(msg("data_backup.starting_database", t"backing up PostgreSQL {name} ..."))
     async for _ in Attempts(_ARCHIVER_START_SECONDS, 0.5):  # The primary may just have restarted with new settings.
         if (await fetch_backup_status(cluster, name)).has_read_repository:
             break
     label = await _with_progress(run_backup(cluster, name, "diff", LONGEST_TIMEOUT_SECONDS), report)
-    report(msg("cli_postgresql_backup.completed", "backup {label} is complete", label=label))
+    report(msg("cli_postgresql_backup.completed", t"backup {label} is complete"))
 
 
 async def _with_progress[Result](work: Awaitable[Result], report: ProgressCallback) -> Result:
     def describe(seconds: float) -> str:
         return msg(
             "data_backup.still_running",
-            "running for {seconds:g} s; the backup continues if you interrupt this command",
-            seconds=seconds,
+            t"running for {seconds:g} s; the backup continues if you interrupt this command",
         )
 
     return await Heartbeat(report, describe=describe).during(work)

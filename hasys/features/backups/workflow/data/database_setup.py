@@ -88,8 +88,7 @@ async def set_up_databases(
         result = await set_up_backups(cluster, name, change, dialog.warn, force=force)
         question = msg(
             "data_backup.confirm_restart",
-            "Backups of {name} need one restart of PostgreSQL, which closes all connections. Restart it now?",
-            name=name,
+            t"Backups of {name} need one restart of PostgreSQL, which closes all connections. Restart it now?",
         )
         if result.needs_restart and not result.spec.read_only and dialog.confirm(question):
             await _restart(cluster, name, dialog)

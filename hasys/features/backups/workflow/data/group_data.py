@@ -75,8 +75,7 @@ class GroupData:
 def not_set_up_message(group: str) -> str:
     return msg(
         "data_backup.not_set_up",
-        "{group} has no backups; turn them on with 'hasys data backup {group} --repository REPOSITORY'",
-        group=group,
+        t"{group} has no backups; turn them on with 'hasys data backup {group} --repository REPOSITORY'",
     )
 
 

@@ -95,11 +95,8 @@ def _not_shared(repository: str, node: str, other: str) -> Refused:
     return Refused(
         msg(
             "data_backup.not_shared",
-            "{node} does not see the same {repository} as {other}; all nodes need one repository, such as a share "
-            "that each has mounted, an SFTP server or a bucket",
-            node=node,
-            repository=repository,
-            other=other,
+            t"{node} does not see the same {repository} as {other}; all nodes need one repository, such as a share "
+            t"that each has mounted, an SFTP server or a bucket",
         )
     )
 
@@ -112,7 +109,7 @@ async def _open_on_all_nodes(
     base = await _provide_base(cluster, plan, first)
     access = await connect_repository(cluster, first, repository, base, files, dialog, create=True)
     if access.is_created:
-        dialog.report(msg("data_backup.created", "created the repository {repository}", repository=repository))
+        dialog.report(msg("data_backup.created", t"created the repository {repository}"))
     elif repository != plan.data.spec.repository:
         await _check_retention(cluster, plan, Source((first,), repository, access.secrets))
     if PASSPHRASE not in files:
@@ -137,9 +134,7 @@ async def _open_on_all_nodes(
         except (CallError, Refused) as error:
             if node in _list_required_nodes(plan):
                 raise
-            dialog.warn(
-                msg("data_backup.remote_node", "after a site takeover, backups would fail: {error}", error=error)
-            )
+            dialog.warn(msg("data_backup.remote_node", t"after a site takeover, backups would fail: {error}"))
     return access.secrets, usable
 
 

@@ -113,9 +113,8 @@ def _check_coverage(data: GroupData, databases: Mapping[str, pb.PostgreSQL]) -> 
 def _explain_unsupported(name: str) -> str:
     return msg(
         "data_backup.database_unsupported",
-        "PostgreSQL needs a directory or S3 with HTTPS; for a separate repository, run "
-        "'hasys postgresql backup setup {name} --repository DIRECTORY --config FILE'",
-        name=name,
+        t"PostgreSQL needs a directory or S3 with HTTPS; for a separate repository, run "
+        t"'hasys postgresql backup setup {name} --repository DIRECTORY --config FILE'",
     )
 
 
@@ -152,7 +151,7 @@ def format_retention(spec: pb.GroupBackup) -> str:
 
 def describe_settings(group: str, spec: pb.GroupBackup) -> str:
     parts = (
-        msg("data_backup.target", "Backups of {group} go to {repository}", group=group, repository=spec.repository),
+        msg("data_backup.target", t"Backups of {group} go to {spec.repository}"),
         msg("data_backup.every", "every {duration}", duration=format_duration(spec.every))
         if spec.every.seconds
         else msg("data_backup.on_request", "only on request"),
@@ -175,12 +174,11 @@ def describe_plan(plan: SetupPlan) -> Iterator[str]:
         if name in plan.databases:
             line = msg(
                 "data_backup.plan_database",
-                "PostgreSQL {name}, continuously with pgBackRest; this needs one restart if archive_mode is off",
-                name=name,
+                t"PostgreSQL {name}, continuously with pgBackRest; this needs one restart if archive_mode is off",
             )
             yield concat("- ", line)
         elif database.spec.HasField("backup"):
-            yield msg("data_backup.plan_own_repository", "PostgreSQL {name} keeps its own repository", name=name)
+            yield msg("data_backup.plan_own_repository", t"PostgreSQL {name} keeps its own repository")
 
 
 def list_warnings(plan: SetupPlan) -> Iterator[str]:
@@ -192,16 +190,13 @@ def list_warnings(plan: SetupPlan) -> Iterator[str]:
         return
     if data.spec.repository not in ("", spec.repository):
         yield msg(
-            "data_backup.former_repository",
-            "the earlier backups stay in {repository}; keep its passphrase",
-            repository=data.spec.repository,
+            "data_backup.former_repository", t"the earlier backups stay in {data.spec.repository}; keep its passphrase"
         )
     for node in (node.name for node in data.group.spec.nodes if node.name not in plan.facts):
         yield msg(
             "data_backup.node_down",
-            "{node} is down; when it returns, it fetches the passphrase, and 'hasys doctor' there shows what else it "
-            "needs",
-            node=node,
+            t"{node} is down; when it returns, it fetches the passphrase, and 'hasys doctor' there shows what else it "
+            t"needs",
         )
     for node, found in plan.facts.items():
         if found.space_problem:

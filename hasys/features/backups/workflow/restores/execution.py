@@ -89,9 +89,9 @@ class GroupRestore:
         if plan.subject.is_unfinished:  # The service is down, and the attempts to finish would get in the way.
             await self._stop(cluster)
         self._on_progress(
-            msg("bare_restore.fetching_data", "fetching the data of {group}", group=self._group)
+            msg("bare_restore.fetching_data", t"fetching the data of {self._group}")
             if self._is_new_group
-            else msg("data_restore.preparing", "preparing the data on {node}; nothing is changed yet", node=plan.node)
+            else msg("data_restore.preparing", t"preparing the data on {plan.node}; nothing is changed yet")
         )
         prepared: Prepared = await _request(
             cluster, plan.node, restore_steps.prepare(self._group, plan.source), self._on_fetch
@@ -127,9 +127,7 @@ class GroupRestore:
                 self._on_progress(
                     msg(
                         "data_restore.only_local_copy",
-                        "warning: only {node} will keep the present data, because its backup failed: {error}",
-                        node=plan.node,
-                        error=error,
+                        t"warning: only {plan.node} will keep the present data, because its backup failed: {error}",
                     )
                 )
 
@@ -139,9 +137,9 @@ class GroupRestore:
         if subject.active in subject.reachable and await self._is_done_on(cluster, subject.active):
             return subject.active
         self._on_progress(
-            msg("bare_restore.writing_data", "writing the data of {group} to its directories", group=self._group)
+            msg("bare_restore.writing_data", t"writing the data of {self._group} to its directories")
             if self._is_new_group
-            else msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=self._group)
+            else msg("cli_restore_database.installing", t"stopping {self._group} and replacing its data")
         )
         tracking, failure = track_command(cluster, self._group, COMMAND, plan.remedy or self._format_command_line()), ""
         async with renewing_stop(cluster, self._group, COMMAND):
@@ -293,7 +291,7 @@ class GroupRestore:
         )
 
     def _not_restored_error(self, error: object) -> Refused:
-        return Refused(msg("data_restore.not_restored", "the restore did not complete: {error}", error=error))
+        return Refused(msg("data_restore.not_restored", t"the restore did not complete: {error}"))
 
     async def _run(self, cluster: Client, spec: pb.OperationSpec) -> None:
         spec.group, spec.reason = self._group, COMMAND

@@ -95,7 +95,7 @@ class Subject:
         preferred = [name for name in (self.active, last_primary, *names) if name in names]
         node = requested or max(preferred, key=lambda name: (self.is_in_sync(name), name in self.reachable))
         if node not in self.reachable:
-            raise Refused(msg("replica_rebuild.node_lost", "{node} is Lost; start it first", node=node))
+            raise Refused(msg("replica_rebuild.node_lost", t"{node} is Lost; start it first"))
         return node
 
 
@@ -153,7 +153,7 @@ def plan_restore(
     if not paths:
         raise no_common_directory_error(subject.name)
     warnings = [
-        msg("data_restore.former_directory", "{path} is no longer part of the group; copy it with --save-to", path=path)
+        msg("data_restore.former_directory", t"{path} is no longer part of the group; copy it with --save-to")
         for path in snapshot.directories
         if path not in paths
     ]
@@ -191,9 +191,7 @@ async def plan_undo(cluster: Client, subject: Subject, node: str = "", *, accept
     )
     plan = plan_restore(subject, snapshot, node=node, accept_loss=accept_loss)
     warning = msg(
-        "data_restore.undo_from_backup",
-        "{problem}; this backup may lack the last changes before that restore",
-        problem=problem,
+        "data_restore.undo_from_backup", t"{problem}; this backup may lack the last changes before that restore"
     )
     return replace(plan, warnings=(warning, *plan.warnings))
 

@@ -175,16 +175,15 @@ def _check_consistency(
         return [problem]
     refusal = msg(
         "quarantine_restore.mixture",
-        "{problem}; give --quarantine once for the files and once for the database of the same moment, or accept the "
-        "mixture with --accept-loss",
-        problem=problem,
+        t"{problem}; give --quarantine once for the files and once for the database of the same moment, or accept the "
+        t"mixture with --accept-loss",
     )
     raise Refused(concat(refusal, _list_others(others)))
 
 
 def _list_others(entries: Sequence[EntrySummary]) -> str:
     names = ", ".join(f"{entry.id} ({entry.kind}, {describe_time(entry.created)})" for entry in entries)
-    return names and msg("quarantine_restore.others", "; these entries hold whole data: {names}", names=names)
+    return names and msg("quarantine_restore.others", t"; these entries hold whole data: {names}")
 
 
 def _describe_manual_steps(subject: Subject, entry: EntrySummary, node: str) -> str:
@@ -201,8 +200,6 @@ def _describe_manual_steps(subject: Subject, entry: EntrySummary, node: str) -> 
         return kind.describe_salvage(node, entry.id, entry.location)
     return msg(
         "quarantine_restore.other_kind",
-        "entry {id} holds none of the group's replicated directories or databases; on {node}, run 'hasys data "
-        "quarantine export {id} /var/tmp/found', and copy what you need from there",
-        id=entry.id,
-        node=node,
+        t"entry {entry.id} holds none of the group's replicated directories or databases; on {node}, run 'hasys data "
+        t"quarantine export {entry.id} /var/tmp/found', and copy what you need from there",
     )

@@ -45,8 +45,7 @@ class SoftwarePlan:
             if report.steps:
                 yield msg(
                     "software_restore.heading",
-                    "Settings and programs on {node} have changed since the backup (--skip PATH leaves one alone):",
-                    node=node,
+                    t"Settings and programs on {node} have changed since the backup (--skip PATH leaves one alone):",
                 )
             yield from (concat("- ", line) for line in report.steps)
             for line in report.warnings:
@@ -78,9 +77,7 @@ async def plan_software(cluster: Client, subject: Subject, snapshot: str, skippe
             reason = error.reason
         warning = msg(
             "software_restore.not_compared",
-            "its settings and programs are not restored ({reason}); check them later with 'hasys doctor diff {group}'",
-            reason=reason,
-            group=group,
+            t"its settings and programs are not restored ({reason}); check them later with 'hasys doctor diff {group}'",
         )
         return RepairReport(warnings=(warning, _NO_TAKEOVER) if subject.is_in_sync(node) else (warning,))
 
@@ -99,7 +96,7 @@ async def request_software(cluster: Client, plan: SoftwarePlan, restore_id: str)
 async def finish_software(cluster: Client, plan: SoftwarePlan, restore_id: str, on_progress: ProgressCallback) -> None:
     """Wait for the nodes, and report their results. They also finish without this."""
     for node in plan.changed_nodes:
-        on_progress(msg("software_restore.restoring", "restoring settings and programs on {node}", node=node))
+        on_progress(msg("software_restore.restoring", t"restoring settings and programs on {node}"))
         try:
             entry = await call_step(cluster, node, restore_steps.finish_software(plan.group, restore_id))
         except CallError as error:
@@ -108,10 +105,5 @@ async def finish_software(cluster: Client, plan: SoftwarePlan, restore_id: str, 
             continue
         if entry:
             on_progress(
-                msg(
-                    "software_restore.quarantined",
-                    "the quarantine entry {entry} on {node} has the previous files",
-                    entry=entry,
-                    node=node,
-                )
+                msg("software_restore.quarantined", t"the quarantine entry {entry} on {node} has the previous files")
             )

@@ -62,9 +62,7 @@ def compare(plan: AdoptionPlan, group: str, behaviors: Mapping[str, Behavior], l
             plan.result.record_behavior_difference(
                 msg(
                     "adopt_keepalived.timing_differs",
-                    "the checks of {group} have another interval, timeout or fall on {node}; this node's values apply",
-                    group=group,
-                    node=node,
+                    t"the checks of {group} have another interval, timeout or fall on {node}; this node's values apply",
                 )
             )
 
@@ -73,26 +71,20 @@ def _find_differences(group: str, node: str, local: Behavior, other: Behavior) -
     if other.commands != local.commands:
         yield msg(
             "adopt_keepalived.commands_differ",
-            "{group} has other notify scripts, arguments, users, routes or rules on {node} than on this node; move "
-            "what differs into a script that has the same path on every node, and reload keepalived",
-            group=group,
-            node=node,
+            t"{group} has other notify scripts, arguments, users, routes or rules on {node} than on this node; move "
+            t"what differs into a script that has the same path on every node, and reload keepalived",
         )
     if other.checks != local.checks:
         yield msg(
             "adopt_keepalived.checks_differ",
-            "{group} tracks other scripts, processes or interfaces on {node} than on this node, or with other users "
-            "or weights; make these lines the same, and reload keepalived. The content of a script may differ",
-            group=group,
-            node=node,
+            t"{group} tracks other scripts, processes or interfaces on {node} than on this node, or with other users "
+            t"or weights; make these lines the same, and reload keepalived. The content of a script may differ",
         )
     if other.network != local.network:
         yield msg(
             "adopt_keepalived.network_differs",
-            "{group} has another prefix length or dont_track_primary setting on {node} than on this node; make the "
-            "configurations agree",
-            group=group,
-            node=node,
+            t"{group} has another prefix length or dont_track_primary setting on {node} than on this node; make the "
+            t"configurations agree",
         )
 
 

@@ -33,7 +33,7 @@ def kill(unit: str) -> None:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
     if not wait_until(lambda: not units.is_active(unit), EXIT_TIMEOUT_SECONDS, 0.1):
-        raise Refused(msg("adopt_keepalived.still_active", "{unit} is still active", unit=unit))
+        raise Refused(msg("adopt_keepalived.still_active", t"{unit} is still active"))
     systemd.control("reset-failed", "--", unit, check=False)
 
 
@@ -81,8 +81,7 @@ def start_for_handover(unit: str, installation: Installation, held: Collection[s
         raise Refused(
             msg(
                 "adopt_keepalived.not_master",
-                "keepalived did not become MASTER; check its track scripts, and see 'journalctl -u {unit}'",
-                unit=unit,
+                t"keepalived did not become MASTER; check its track scripts, and see 'journalctl -u {unit}'",
             )
         )
 

@@ -143,8 +143,7 @@ def build_plan(inspection: Inspection) -> AdoptionPlan:
         raise Refused(
             msg(
                 "adopt_keepalived.not_running",
-                "{unit} is not running on this node; name another unit with --unit, or use 'hasys config import'",
-                unit=unit,
+                t"{unit} is not running on this node; name another unit with --unit, or use 'hasys config import'",
             )
         )
     states = {inspection.node: read_node_state(installation, local_addresses())}
@@ -250,17 +249,15 @@ def _find_node_obstacles(node: str, state: NodeState, local: NodeState, node_cou
     if state.groups.keys() - local.groups.keys():
         yield msg(
             "adopt_keepalived.other_addresses",
-            "keepalived on {node} has an instance or a sync group with other addresses than on this node; make the "
-            "configurations agree",
-            node=node,
+            t"keepalived on {node} has an instance or a sync group with other addresses than on this node; make the "
+            t"configurations agree",
         )
     # A peer may be a member's address on a network that hasys does not use, so only their number proves anything.
     if state.peer_count >= node_count:
         yield msg(
             "adopt_keepalived.unknown_peer",
-            "{node} has more unicast peers than there are other members that run keepalived; join the other servers "
-            "to the cluster, or remove them from the configuration",
-            node=node,
+            t"{node} has more unicast peers than there are other members that run keepalived; join the other servers "
+            t"to the cluster, or remove them from the configuration",
         )
 
 

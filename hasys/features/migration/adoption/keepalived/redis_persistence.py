@@ -19,10 +19,9 @@ def block_volatile_replication(result: KeepalivedImport) -> None:
     for pid in _find_volatile_servers()[:1] if result.replication_lines else ():
         text = msg(
             "keepalived.redis_without_aof",
-            "this script replicates Redis, and the server with process ID {pid} has no append-only file, so a MASTER "
-            "that restarts while hasys cannot fail over would erase its replica; on every node, send it "
-            "'CONFIG SET appendonly yes' and then 'CONFIG REWRITE'",
-            pid=pid,
+            t"this script replicates Redis, and the server with process ID {pid} has no append-only file, so a MASTER "
+            t"that restarts while hasys cannot fail over would erase its replica; on every node, send it "
+            t"'CONFIG SET appendonly yes' and then 'CONFIG REWRITE'",
         )
         result.blockers = dict.fromkeys(result.replication_lines, text) | result.blockers
 

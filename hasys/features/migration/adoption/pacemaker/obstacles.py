@@ -106,8 +106,7 @@ def find_in_translation(result: PacemakerImport, status: ClusterStatus) -> Itera
     for name in sorted({name for values in result.secrets.values() for name in values if values[name] == "lrm://"}):
         yield msg(
             "pacemaker_adoption.cibsecret",
-            "the parameter {name} is kept outside the CIB; move it back with 'cibsecret unstash'",
-            name=name,
+            t"the parameter {name} is kept outside the CIB; move it back with 'cibsecret unstash'",
         )
     specs = {(obj["metadata"].get("group", ""), obj["metadata"]["name"]): obj["spec"] for obj in result.objects}
     failed = {resource.id for resource in status.resources if resource.has_failed}

@@ -194,7 +194,7 @@ class Pacemaker(Product):
         if not missing:
             return ""
         node, name, _ = missing[0]
-        return msg("pacemaker_adoption.attribute_missing", "{node} lacks the attribute {name}", node=node, name=name)
+        return msg("pacemaker_adoption.attribute_missing", t"{node} lacks the attribute {name}")
 
     def _explain_disruption(self, cib: Cib, step: Step, settings: Settings) -> str:
         """Return how Pacemaker would interrupt the service after the maintenance mode, or "" if it would not."""
@@ -255,8 +255,7 @@ def _explain_difference(status: ClusterStatus, step: Step, settings: Settings) -
         if resource in failed:
             return msg(
                 "pacemaker_adoption.resource_failed",
-                "Pacemaker reports that {resource} has failed; see 'crm_mon -1' or Pacemaker's log",
-                resource=resource,
+                t"Pacemaker reports that {resource} has failed; see 'crm_mon -1' or Pacemaker's log",
             )
         if (nodes := status.nodes_of(resource)) != [holder]:
             return msg(

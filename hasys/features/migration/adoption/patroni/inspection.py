@@ -198,7 +198,5 @@ def _find_unit_obstacles(inspection: Inspection, installation: Installation, nod
         if node != inspection.node and inspection.run_on(node, ["systemctl", "is-active", "--", installation.unit])[0]:
             yield msg(
                 "adopt_patroni.unit_missing",
-                "{unit} is not running on {node}; Patroni's unit must have the same name on every member",
-                unit=installation.unit,
-                node=node,
+                t"{installation.unit} is not running on {node}; Patroni's unit must have the same name on every member",
             )

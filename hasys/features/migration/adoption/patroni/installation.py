@@ -107,9 +107,7 @@ def read_installation(unit: str, config_path: str = "") -> Installation:
     """Read the unit and the configuration that it names. ``config_path`` replaces the latter."""
     properties, environment = read_unit(unit)
     if (command := _COMMAND.search(properties.get("ExecStart", ""))) is None:
-        raise Refused(
-            msg("adopt_patroni.not_patroni", "{unit} does not run patroni; name Patroni's unit with --unit", unit=unit)
-        )
+        raise Refused(msg("adopt_patroni.not_patroni", t"{unit} does not run patroni; name Patroni's unit with --unit"))
     path = config_path or command[2] or ""
     if path:
         path = str(Path(properties.get("WorkingDirectory", "").lstrip("!-") or "/", path))
@@ -161,4 +159,4 @@ def _merge(target: dict[str, Any], source: Mapping[str, Any]) -> None:
 
 
 def _unreadable(source: str, cause: object) -> Refused:
-    return Refused(msg("adopt_patroni.unreadable", "cannot read {source}: {cause}", source=source, cause=cause))
+    return Refused(msg("adopt_patroni.unreadable", t"cannot read {source}: {cause}"))

@@ -120,23 +120,20 @@ def _find_member_obstacles(cluster: LiveCluster, member: Member) -> Iterator[str
     if not member.node:
         yield msg(
             "adopt_patroni.not_a_node",
-            "member {name} does not run on a hasys node; add its server to the cluster as a node, or stop it",
-            name=member.name,
+            t"member {member.name} does not run on a hasys node; add its server to the cluster as a node, or stop it",
         )
     elif member is not next(other for other in cluster.members if other.node == member.node):
-        yield msg("adopt_patroni.two_members", "{node} runs two members; stop one of them", node=member.node)
+        yield msg("adopt_patroni.two_members", t"{member.node} runs two members; stop one of them")
     if member.tags.get("replicatefrom") or is_on(member.tags.get("nostream")):
         yield msg(
             "adopt_patroni.cascading",
-            "member {name} has the tag replicatefrom or nostream, but every standby of hasys streams from the "
-            "primary; remove the tag",
-            name=member.name,
+            t"member {member.name} has the tag replicatefrom or nostream, but every standby of hasys streams from the "
+            t"primary; remove the tag",
         )
     elif not member.is_replicating:
         yield msg(
             "adopt_patroni.not_streaming",
-            "member {name} is not running or not streaming from the leader; repair it with Patroni first",
-            name=member.name,
+            t"member {member.name} is not running or not streaming from the leader; repair it with Patroni first",
         )
     elif member.lag > max(limit if isinstance(limit, int) else 0, DEFAULT_MAX_LAG):
         yield msg(
@@ -240,7 +237,7 @@ def describe_changes(
     for name, forced in FORCED_SETTINGS.items():
         if values.get(name, forced) != forced:
             old, new = (repr(value + _UNITS.get(name, "")) for value in (values[name], forced))
-            yield msg("adopt_patroni.change_setting", "{name} changes from {old} to {new}", name=name, old=old, new=new)
+            yield msg("adopt_patroni.change_setting", t"{name} changes from {old} to {new}")
     if values.get("max_slot_wal_keep_size") == "-1":
         yield msg(
             "adopt_patroni.change_slot_limit",

@@ -214,8 +214,7 @@ class _LocalMember:
             TIMEOUT_SECONDS,
             msg(
                 "adopt_patroni.replica_busy",
-                "the replica on {node} is starting or being rebuilt; try again when it is running",
-                node=self._step.node,
+                t"the replica on {self._step.node} is starting or being rebuilt; try again when it is running",
             ),
         )
 
@@ -228,8 +227,7 @@ class _LocalMember:
                 raise Refused(
                     msg(
                         "adopt_patroni.exited",
-                        "{unit} has exited; see 'journalctl -u {unit}'",
-                        unit=self._settings.unit,
+                        t"{self._settings.unit} has exited; see 'journalctl -u {self._settings.unit}'",
                     )
                 )
             return False
@@ -293,7 +291,7 @@ class _LocalMember:
         _wait_until(
             lambda: (status := self._api.status()) and bool(status.get("pause")) == is_paused,
             TIMEOUT_SECONDS,
-            msg("adopt_patroni.pause_unnoticed", "Patroni on {node} does not read its store", node=self._step.node),
+            msg("adopt_patroni.pause_unnoticed", t"Patroni on {self._step.node} does not read its store"),
         )
 
     def _build_handover(self, dynamic: Mapping[str, Any]) -> Handover:

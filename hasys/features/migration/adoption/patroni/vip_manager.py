@@ -118,8 +118,7 @@ def _parse_settings(unit: str, settings: Mapping[str, str], scope: str) -> VipMa
     raise Refused(
         msg(
             "adopt_patroni.vip_manager_unknown",
-            "{unit} does not put a plain address on the leader's interface, so hasys cannot take it over; stop that "
-            "unit, and add the address to the group after the adoption",
-            unit=unit,
+            t"{unit} does not put a plain address on the leader's interface, so hasys cannot take it over; stop that "
+            t"unit, and add the address to the group after the adoption",
         )
     )

@@ -91,7 +91,7 @@ def translate(text: str, options: ImportOptions, scripts: Sequence[FixedScript] 
                     name=setting.name,
                     value=_printable_value(earlier),
                 ),
-                msg("import_v5.overridden", "overridden on line {line}", line=setting.line),
+                msg("import_v5.overridden", t"overridden on line {setting.line}"),
             )
         if setting.error:
             result.record_untranslated(
@@ -159,9 +159,8 @@ def _translate_disk(result: ImportResult, settings: dict[str, Assignment], optio
             UNMOUNT_TIMEOUT_VARIABLE,
             msg(
                 "import_v5.disk_required",
-                "specify the disk with --device and --mount-point, or set spec.unmountTimeout: {timeout} on "
-                "your SharedDisk",
-                timeout=timeout,
+                t"specify the disk with --device and --mount-point, or set spec.unmountTimeout: {timeout} on "
+                t"your SharedDisk",
             ),
         )
 
@@ -201,9 +200,7 @@ def _translate_common_scripts(
         start.report_product_calls(result)
     if (stop := scripts.get(Role.COMMON_STOP)) and stop.has_work:
         values["commonStop.command"] = shlex.join(stop.command)
-        note = msg(
-            "import_v5.common_stop_runs", "unlike HA_SYS, hasys runs {path} whenever the node stops", path=stop.path
-        )
+        note = msg("import_v5.common_stop_runs", t"unlike HA_SYS, hasys runs {stop.path} whenever the node stops")
         result.record_behavior_difference(note)
         stop.report_product_calls(result)
     return values
@@ -254,10 +251,9 @@ def _translate_precondition(
             ),
             msg(
                 "import_v5.condition_script_required",
-                "import the directory that has HA_APP_FCONDITION, or "
-                "define a Monitor for your condition script and list it in spec.failover.preconditions of the group:"
-                " {example}; exit status 0 allows the failover",
-                example=example,
+                t"import the directory that has HA_APP_FCONDITION, or "
+                t"define a Monitor for your condition script and list it in spec.failover.preconditions of the group:"
+                t" {example}; exit status 0 allows the failover",
             ),
         )
         return {}
@@ -326,13 +322,7 @@ def _pop_address(result: ImportResult, settings: dict[str, Assignment], name: st
         return "ADDRESS"
     if string_formats.check_ip_address(setting.value):
         result.record_untranslated(
-            msg(
-                "importer.variable_at_line",
-                "line {line}: {name}={value}",
-                line=setting.line,
-                name=name,
-                value=setting.value,
-            ),
+            msg("importer.variable_at_line", t"line {setting.line}: {name}={setting.value}"),
             msg("importer.not_an_ip_address", "not an IP address"),
         )
         return "ADDRESS"
@@ -396,13 +386,7 @@ def _pop_duration(result: ImportResult, settings: dict[str, Assignment], name: s
         return None
     if not _SECONDS_PATTERN.fullmatch(setting.value) or float(setting.value) > 3600:
         result.record_untranslated(
-            msg(
-                "importer.variable_at_line",
-                "line {line}: {name}={value}",
-                line=setting.line,
-                name=name,
-                value=setting.value,
-            ),
+            msg("importer.variable_at_line", t"line {setting.line}: {name}={setting.value}"),
             msg("import_v5.invalid_seconds", "expected a number of seconds, at most 3600"),
         )
         return None

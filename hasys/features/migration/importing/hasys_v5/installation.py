@@ -224,13 +224,12 @@ class _Installation:
                 line for line in self._result.skipped if not line.startswith(hasys_v5.UNMOUNT_TIMEOUT_VARIABLE)
             ]
         if is_added and "fsType" not in spec:
-            note = msg("import_v5.fs_type", "{device} is taken to have ext4; otherwise set spec.fsType", device=device)
+            note = msg("import_v5.fs_type", t"{device} is taken to have ext4; otherwise set spec.fsType")
             self._result.record_behavior_difference(note)
         if is_added and re.fullmatch(r"/dev/(?:sd|vd|xvd|nvme)\w+", device):
             note = msg(
                 "import_v5.unstable_device",
-                "{device} can be another disk on another node or after a reboot; use its name in /dev/disk/by-id",
-                device=device,
+                t"{device} can be another disk on another node or after a reboot; use its name in /dev/disk/by-id",
             )
             self._result.record_behavior_difference(note)
 
@@ -354,9 +353,8 @@ class _Installation:
                 script.path,
                 msg(
                     "import_v5.process_monitor",
-                    "only its search for processes became the Monitor {name}; if HA_SYS fails over for them, set "
-                    "action: Failover",
-                    name=name,
+                    t"only its search for processes became the Monitor {name}; if HA_SYS fails over for them, set "
+                    t"action: Failover",
                 ),
             )
 

@@ -134,9 +134,7 @@ def has_service(result: KeepalivedImport) -> bool:
 
 def _host_specific_skip_reason(host: str, names: Sequence[str]) -> str:
     if host in names:
-        return msg(
-            "keepalived.host_specific", "applies only to {host}, but a group is the same on every node", host=host
-        )
+        return msg("keepalived.host_specific", t"applies only to {host}, but a group is the same on every node")
     return msg(
         "keepalived.unknown_host",
         "applies to a host that keepalived calls {host}; if that is {node}, write @{node} instead",

@@ -47,7 +47,7 @@ class AddressTranslator:
             self._result.lacks_address |= entry.name.partition("/")[0] not in self._line_by_address
             if error:
                 self._settings.mark_untranslated(
-                    entry, msg("keepalived.unknown_interface", "cannot determine the interface: {error}", error=error)
+                    entry, msg("keepalived.unknown_interface", t"cannot determine the interface: {error}")
                 )
             return ""
         self._line_by_address[str(address.ip)] = entry.line
@@ -81,8 +81,7 @@ class AddressTranslator:
         if error or line is not None:
             self._settings.mark_untranslated(
                 entry,
-                error
-                or msg("keepalived.duplicate_address", "the address is already defined on line {line}", line=line),
+                error or msg("keepalived.duplicate_address", t"the address is already defined on line {line}"),
             )
             return None
         return address
@@ -95,9 +94,7 @@ def interface_name_error(name: str) -> str:
     except ValueError:
         return string_formats.check_interface(name)
     return msg(
-        "keepalived.address_as_interface",
-        "{name} is an IP address; specify the interface that has it, such as eth0",
-        name=name,
+        "keepalived.address_as_interface", t"{name} is an IP address; specify the interface that has it, such as eth0"
     )
 
 
@@ -136,9 +133,7 @@ def add_route_or_rule_command(
     error = unsupported_settings.placeholder_skip_reason(entry)
     if not error and set(_UNSUPPORTED_ROUTE_WORDS) & set(words):
         error = msg(
-            "keepalived.ip_command_unsupported",
-            "write it as a Command that runs 'ip {kind} ...' and has an undo",
-            kind=kind,
+            "keepalived.ip_command_unsupported", t"write it as a Command that runs 'ip {kind} ...' and has an undo"
         )
     if error:
         settings.mark_untranslated(entry, error)

@@ -75,7 +75,7 @@ def _check_sync_group_member(
         return True
     if name in instances:
         settings.mark_untranslated(
-            entry, msg("keepalived.already_in_sync_group", "{name} already belongs to a sync group", name=name)
+            entry, msg("keepalived.already_in_sync_group", t"{name} already belongs to a sync group")
         )
         return False
     similar = get_close_matches(name, list(unassigned), n=1)
@@ -84,9 +84,7 @@ def _check_sync_group_member(
         entry,
         msg(
             "keepalived.instance_not_found",
-            "no vrrp_instance is named {name}; an unlisted instance fails over on its own{hint}",
-            name=name,
-            hint=hint,
+            t"no vrrp_instance is named {name}; an unlisted instance fails over on its own{hint}",
         ),
     )
     return False

@@ -128,7 +128,7 @@ class _Preprocessor:
 
     def report_unused_definitions(self) -> None:
         for name, line in self._unused.items():
-            self.result.skipped.append((line, msg("keepalived.unused_definition", "${name} is not used", name=name)))
+            self.result.skipped.append((line, msg("keepalived.unused_definition", t"${name} is not used")))
 
     def _include(self, reader: IncludeReader, line: SourceLine, pattern: str, depth: int) -> None:
         """Process the files that an ``include`` line names, as if they were written in its place."""
@@ -137,7 +137,7 @@ class _Preprocessor:
             self.result.skipped.append((line, msg("keepalived.include_not_found", "no file on this machine matches")))
         for path in paths:
             if path in self._open_files or len(self._open_files) > _MAX_INCLUDE_DEPTH:
-                reason = msg("keepalived.include_loop", "{path} includes itself, or is nested too deeply", path=path)
+                reason = msg("keepalived.include_loop", t"{path} includes itself, or is nested too deeply")
                 self.result.skipped.append((line, reason))
                 continue
             file = reader.read(path)
@@ -177,7 +177,7 @@ class _Preprocessor:
             self._record_skipped_line(
                 number,
                 text[:MAX_LINE_CHARS],
-                msg("keepalived.endless_expansion", "the expansion of ${name} does not end", name=name),
+                msg("keepalived.endless_expansion", t"the expansion of ${name} does not end"),
             )
             return
         for line in (expanded, *rest):

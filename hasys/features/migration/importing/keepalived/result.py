@@ -47,8 +47,7 @@ class KeepalivedImport(ImportResult):
         """Record that an essential line is not translated."""
         text = msg(
             "keepalived.essential_line",
-            "a failover depends on this line, which cannot be translated ({reason}); rewrite or remove it",
-            reason=reason,
+            t"a failover depends on this line, which cannot be translated ({reason}); rewrite or remove it",
         )
         self.blockers.setdefault(line, text)
 

@@ -69,14 +69,7 @@ def parse_script(setting: ConfigEntry, default_user: str = "", *, accepts_user: 
             )
         )
     notes = (
-        (
-            msg(
-                "keepalived.script_groups",
-                "the script runs with all groups of {user}, not only {group}",
-                user=user,
-                group=group,
-            ),
-        )
+        (msg("keepalived.script_groups", t"the script runs with all groups of {user}, not only {group}"),)
         if group and group != user
         else ()
     )

@@ -39,9 +39,7 @@ class SettingTracker:
             if not name or entry.block is None:
                 self.mark_block_untranslated(
                     entry,
-                    msg(
-                        "keepalived.incomplete_block", "keepalived skips a {kind} without a name or a block", kind=kind
-                    ),
+                    msg("keepalived.incomplete_block", t"keepalived skips a {kind} without a name or a block"),
                 )
             elif name in by_name:
                 self.mark_block_untranslated(
@@ -118,9 +116,7 @@ class SettingTracker:
             return ""
         duration = f"{min(maximum, max(minimum, float(text))):.6g}s"
         if not minimum <= float(text) <= maximum:
-            self.mark_untranslated(
-                setting, msg("keepalived.duration_limited", "out of range, so {duration} is used", duration=duration)
-            )
+            self.mark_untranslated(setting, msg("keepalived.duration_limited", t"out of range, so {duration} is used"))
         return duration
 
     @property
@@ -158,16 +154,12 @@ class SettingTracker:
         siblings = parent.children if parent is not None else ()
         effective = next((e for e in siblings if e is not entry and e.name == entry.name and e in self._used), None)
         if effective is not None and entry.block is None and len(entry.words) > 1:
-            return msg(
-                "keepalived.duplicate_setting", "keepalived uses only the setting on line {line}", line=effective.line
-            )
+            return msg("keepalived.duplicate_setting", t"keepalived uses only the setting on line {effective.line}")
         inherited = ""
         while parent is not None and not inherited:
             inherited = "" if parent in self._used else unsupported_settings.block_skip_reason(parent)
             inherited = (
-                msg("keepalived.see_line", "see line {line}", line=parent.line)
-                if parent in self._skip_reasons
-                else inherited
+                msg("keepalived.see_line", t"see line {parent.line}") if parent in self._skip_reasons else inherited
             )
             parent = self._parents.get(parent)
         return unsupported_settings.skip_reason(entry, inherited)

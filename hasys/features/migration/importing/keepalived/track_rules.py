@@ -84,9 +84,7 @@ class TrackTranslator:
                 self._monitored.add((definition.name, tracked.name))
                 self._add_monitor(tracked, spec, self._settings.consume_value(definition, "weight"))
             else:
-                self._settings.mark_untranslated(
-                    tracked, msg("keepalived.see_line", "see line {line}", line=definition.line)
-                )
+                self._settings.mark_untranslated(tracked, msg("keepalived.see_line", t"see line {definition.line}"))
 
     def _script_spec(self, definition: ConfigEntry) -> dict[str, object]:
         setting = self._settings.consume_last(definition, "script")
@@ -125,9 +123,8 @@ class TrackTranslator:
             self._result.record_behavior_difference(
                 msg(
                     "keepalived.script_unreadable",
-                    "{path} cannot be read here; if it reports a failure by stopping keepalived, nothing will "
-                    "fail over until it exits with status 1 instead",
-                    path=path,
+                    t"{path} cannot be read here; if it reports a failure by stopping keepalived, nothing will "
+                    t"fail over until it exits with status 1 instead",
                 ),
                 line,
             )

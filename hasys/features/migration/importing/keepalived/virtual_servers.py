@@ -391,10 +391,9 @@ class VirtualServerTranslator:
         self._result.record_behavior_difference(
             msg(
                 "keepalived.balancing_kept",
-                "keepalived continues to balance the load, as an application of the group on its Active node, "
-                "where it reads its virtual servers from /etc/keepalived/keepalived.conf. They cannot be "
-                "converted to a LoadBalancer: {reason}",
-                reason=reason,
+                t"keepalived continues to balance the load, as an application of the group on its Active node, "
+                t"where it reads its virtual servers from /etc/keepalived/keepalived.conf. They cannot be "
+                t"converted to a LoadBalancer: {reason}",
             ),
             self._servers[0].line,
         )

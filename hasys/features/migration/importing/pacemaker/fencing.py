@@ -137,7 +137,7 @@ def _read_device(
     for name in ("action", "pcmk_reboot_action", "pcmk_off_action"):
         if options.get(name, "") not in ("", "off", "reboot"):
             raise Unsupported(
-                msg("pacemaker_import.fence_action", "{name} must be off or reboot, the actions of hasys", name=name)
+                msg("pacemaker_import.fence_action", t"{name} must be off or reboot, the actions of hasys")
             )
     is_off = "off" in (options.pop("pcmk_reboot_action", ""), options.pop("action", ""))
     timeouts = [parse_seconds(options.pop(name, "")) for name in ("pcmk_reboot_timeout", "pcmk_off_timeout")]
@@ -160,8 +160,7 @@ def _read_device(
 def _unsupported_agent(agent: str) -> str:
     return msg(
         "pacemaker_import.unsupported_fence_agent",
-        "hasys cannot fence with {agent}; use a power device from fence-agents, or a watchdog",
-        agent=agent,
+        t"hasys cannot fence with {agent}; use a power device from fence-agents, or a watchdog",
     )
 
 

@@ -74,8 +74,7 @@ def check_is_active(config: Configuration, primitive: Resource) -> None:
 def _inactive(setting: str) -> str:
     return msg(
         "pacemaker_import.inactive",
-        "has {setting}, but hasys would start and manage it; to accept that, use --include-inactive",
-        setting=setting,
+        t"has {setting}, but hasys would start and manage it; to accept that, use --include-inactive",
     )
 
 

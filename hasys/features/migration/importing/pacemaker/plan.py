@@ -237,9 +237,8 @@ class _Attempt:
             for node in sorted(member.placement.avoided & preferred):
                 reason = msg(
                     "pacemaker_import.opposing_scores",
-                    "its negative score excludes {node}, but in Pacemaker a resource that runs with it may outweigh "
-                    "that; use -INFINITY, or remove the score",
-                    node=node,
+                    t"its negative score excludes {node}, but in Pacemaker a resource that runs with it may outweigh "
+                    t"that; use -INFINITY, or remove the score",
                 )
                 self.report.omit(member.primitive.line, member.primitive.id, reason, Severity.CONSTRAINT)
         if not set(group.nodes).difference(*(member.placement.unpromotable for member in group.members)):

@@ -240,7 +240,7 @@ class _Reader:
             if name in self._config.resources:
                 self._obstruct(
                     [self._config.resources[name]],
-                    msg("pacemaker_import.in_unreadable", "line {line} names it and cannot be read", line=element.line),
+                    msg("pacemaker_import.in_unreadable", t"line {element.line} names it and cannot be read"),
                 )
 
     def _obstruct(self, resources: Iterable[Resource], reason: str) -> None:
@@ -393,9 +393,7 @@ def _move_meta_attributes(resource: Resource) -> None:
 def unsupported_constraint(name: str, line: int) -> str:
     return msg(
         "pacemaker_import.unsupported_constraint",
-        "must not run without the constraint {name} in line {line}, which hasys cannot express",
-        name=name,
-        line=line,
+        t"must not run without the constraint {name} in line {line}, which hasys cannot express",
     )
 
 

@@ -150,8 +150,7 @@ class _Translator:
             raise Unsupported(
                 msg(
                     "pacemaker_import.unsupported_class",
-                    "hasys cannot run {agent}; use a systemd service, an OCF agent or an Application",
-                    agent=primitive.agent,
+                    t"hasys cannot run {primitive.agent}; use a systemd service, an OCF agent or an Application",
                 )
             )
         if kind != "VirtualIP":
@@ -215,8 +214,7 @@ class _Translator:
             self._note(
                 msg(
                     "pacemaker_import.prefix_assumed",
-                    "hasys needs the network of the address, so /{prefix} is assumed; correct it if necessary",
-                    prefix=prefix,
+                    t"hasys needs the network of the address, so /{prefix} is assumed; correct it if necessary",
                 ),
                 topic=Topic.PREFIX_LENGTH,
             )

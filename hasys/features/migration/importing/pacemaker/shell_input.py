@@ -57,9 +57,8 @@ def _refuse(line: int) -> Refused:
     return Refused(
         msg(
             "pacemaker_import.dynamic_script",
-            "line {line}: the configuration depends on a variable, a condition or a command that hasys cannot "
-            "evaluate; import the output of 'cibadmin --query' instead",
-            line=line,
+            t"line {line}: the configuration depends on a variable, a condition or a command that hasys cannot "
+            t"evaluate; import the output of 'cibadmin --query' instead",
         )
     )
 

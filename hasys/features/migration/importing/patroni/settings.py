@@ -122,8 +122,7 @@ def _template_error(line: int) -> Refused:
     return Refused(
         msg(
             "import_patroni.template",
-            "line {line} has a placeholder of a template; import the file that the template produces on a server",
-            line=line,
+            t"line {line} has a placeholder of a template; import the file that the template produces on a server",
         )
     )
 

@@ -119,9 +119,8 @@ def _resolve(
     result.record_behavior_difference(
         msg(
             "import_safekit.prefix_assumed",
-            "SafeKit takes the prefix length from the interface, so {address} is an assumption; correct it with "
-            "--address",
-            address=address,
+            t"SafeKit takes the prefix length from the interface, so {address} is an assumption; correct it with "
+            t"--address",
         ),
         element.line,
     )

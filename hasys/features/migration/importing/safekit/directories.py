@@ -68,7 +68,7 @@ def _path_error(path: str, others: list[PurePosixPath]) -> str:
     if not path or has_macro(path) or "\ufffd" in path:
         return msg("import_safekit.directory_unknown", "fill in the directory, or set its macro with --set NAME=VALUE")
     if any(other.is_relative_to(path) or PurePosixPath(path).is_relative_to(other) for other in others):
-        return msg("import_safekit.directory_overlaps", "{path} overlaps another replicated directory", path=path)
+        return msg("import_safekit.directory_overlaps", t"{path} overlaps another replicated directory")
     return string_formats.check_directory(path)
 
 

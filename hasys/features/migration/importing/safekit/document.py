@@ -144,4 +144,4 @@ def _parse_xml(text: str) -> Element:
 
 
 def _invalid_xml(line: int) -> Refused:
-    return Refused(msg("import_safekit.invalid_xml", "line {line} is not valid XML for a userconfig.xml", line=line))
+    return Refused(msg("import_safekit.invalid_xml", t"line {line} is not valid XML for a userconfig.xml"))

@@ -83,7 +83,7 @@ def _check_parts(needs: GuestNeeds) -> Iterator[str]:
     missing = [path for path in needs.firmware if not os.path.exists(path)]
     missing += [name for name in ("swtpm", "swtpm_setup") if needs.has_tpm and not shutil.which(name)]
     for path in missing:
-        yield msg("guest.no_file", "{path} is missing; install the package that has it on the guest's host", path=path)
+        yield msg("guest.no_file", t"{path} is missing; install the package that has it on the guest's host")
     for command, names in (("secret-dumpxml", needs.secrets), ("nwfilter-dumpxml", needs.filters)):
         for name in names:
             if libvirt.ask(command, name) is None:

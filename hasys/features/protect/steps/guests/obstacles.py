@@ -166,9 +166,7 @@ def check_other_guests(name: str, folder: str, written: Collection[str] = ()) ->
         if path := next((path for path in used if path in written or is_within(path, folder)), ""):
             yield msg(
                 "guest.shared_file",
-                "guest {other} uses {path}; give each guest its own files, in a directory of its own",
-                other=other,
-                path=path,
+                t"guest {other} uses {path}; give each guest its own files, in a directory of its own",
             )
 
 

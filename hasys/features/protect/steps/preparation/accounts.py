@@ -62,8 +62,8 @@ def _read_table(name: str) -> dict[str, list[str]]:
 
 def label(kind: str, name: str) -> str:
     if kind == USER:
-        return msg("protect.user", "user {name}", name=name)
-    return msg("protect.group", "group {name}", name=name)
+        return msg("protect.user", t"user {name}")
+    return msg("protect.group", t"group {name}")
 
 
 @dataclass(slots=True)
@@ -110,15 +110,13 @@ class AccountPlan:
             if group in _ADMINISTRATOR_GROUPS:
                 yield msg(
                     "preparation.join_privileged",
-                    "add {names} to the group {group}, which gives administrative rights",
-                    names=names,
-                    group=group,
+                    t"add {names} to the group {group}, which gives administrative rights",
                 )
             else:
-                yield msg("preparation.join", "add {names} to the group {group}", names=names, group=group)
+                yield msg("preparation.join", t"add {names} to the group {group}")
         if self.passwords:
             names = list_names(account.name for account in self.passwords)
-            yield msg("preparation.copy_passwords", "copy the passwords of {names}", names=names)
+            yield msg("preparation.copy_passwords", t"copy the passwords of {names}")
 
 
 def plan_accounts(

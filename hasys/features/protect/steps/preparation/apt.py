@@ -97,8 +97,7 @@ def check(packages: Sequence[Package]) -> Findings:
 def explain_unresolvable(output: str) -> str:
     return msg(
         "preparation.packages_unresolvable",
-        "the packages cannot be installed ({output}); give both nodes the same repositories and updates",
-        output=output,
+        t"the packages cannot be installed ({output}); give both nodes the same repositories and updates",
     )
 
 
@@ -140,7 +139,7 @@ def wait_for_lock(on_progress: Callable[[str], None]) -> None:
     """Wait until no other program installs packages. It would hold debconf's lock too, and may create accounts."""
     if find_frontend():
         reason = msg("preparation.dpkg_locked", "another program is installing packages")
-        on_progress(msg("member_workflow.waiting", "waiting: {reason}", reason=reason))
+        on_progress(msg("member_workflow.waiting", t"waiting: {reason}"))
         if not wait_until(lambda: not find_frontend(), LOCK_TIMEOUT_SECONDS, 1.0):
             raise Refused(reason)
 

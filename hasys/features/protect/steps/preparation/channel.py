@@ -32,7 +32,7 @@ class Reader(ABC):
         while length == MAX_READ_BYTES:
             (part,) = await self.read([(path, offset, MAX_READ_BYTES)])
             if part is None:
-                raise NotFound(msg("preparation.file_vanished", "{path!r} was deleted during the copy", path=path))
+                raise NotFound(msg("preparation.file_vanished", t"{path!r} was deleted during the copy"))
             yield part
             length = len(part)
             offset += length

@@ -38,7 +38,7 @@ class ContainerPaths:
     def describe(self) -> Iterator[str]:
         if self.mounted:
             names = list_names(self.mounted)
-            yield msg("preparation.keep_container_ids", "keep the IDs in {names}, which containers mount", names=names)
+            yield msg("preparation.keep_container_ids", t"keep the IDs in {names}, which containers mount")
 
 
 def find_container_paths(moves: Sequence[Move], replicated: Collection[str]) -> ContainerPaths:
@@ -55,9 +55,8 @@ def find_container_paths(moves: Sequence[Move], replicated: Collection[str]) -> 
     except commands.CommandError as error:
         obstacle = msg(
             "preparation.containers_unknown",
-            "an account must get another ID, but Docker does not say which files belong to containers; start Docker "
-            "({error})",
-            error=error,
+            t"an account must get another ID, but Docker does not say which files belong to containers; start Docker "
+            t"({error})",
         )
         return ContainerPaths(obstacles=(obstacle,))
     paths = sorted(is_writable.keys() - set(_MACHINE_TREES))

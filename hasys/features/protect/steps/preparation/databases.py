@@ -46,7 +46,7 @@ def plan_database(
     name: str, database: Database, new_packages: Collection[str]
 ) -> Iterator[tuple[str, Callable[[], None]]]:
     """Yield the sentence and the action of each step. A server that is already installed keeps its settings."""
-    creation = msg("preparation.database", "create the empty PostgreSQL cluster {name}", name=name)
+    creation = msg("preparation.database", t"create the empty PostgreSQL cluster {name}")
     if name.startswith("/"):
         if database.initdb and not any(Path(name).glob("*")):
             yield creation, partial(_initialize, Path(name), database)

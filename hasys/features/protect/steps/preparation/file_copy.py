@@ -147,7 +147,7 @@ def _pinned(path: str) -> Iterator[Path]:
 
 
 def _changed(path: str) -> Refused:
-    return Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=path))
+    return Refused(msg("preparation.path_changed", t"{path!r} has changed during the copy"))
 
 
 def _make_room(place: Path, entry: Entry) -> None:

@@ -65,7 +65,7 @@ class FilePlan:
                 sizes[outermost[entry.root]] += entry.size
             size = format_bytes(sizes.total())
             yield describe_paths(
-                lambda names: msg("preparation.copy", "copy {names} ({size})", names=names, size=size),
+                lambda names: msg("preparation.copy", t"copy {names} ({size})"),
                 (root for root, _ in sizes.most_common()),
             )
         parents = {os.path.dirname(entry.path) for entry in self.written}
@@ -73,19 +73,17 @@ class FilePlan:
             yield msg("preparation.create_directories", "create the directories {names}", names=list_names(created))
         if self.replaced:
             yield describe_paths(
-                lambda names: msg(
-                    "preparation.replace", "replace {names}, and keep the old files in the quarantine", names=names
-                ),
+                lambda names: msg("preparation.replace", t"replace {names}, and keep the old files in the quarantine"),
                 self._abridge(self.replaced),
             )
         if self.removed:
             yield describe_paths(
-                lambda names: msg("preparation.remove", "move {names} to the quarantine", names=names),
+                lambda names: msg("preparation.remove", t"move {names} to the quarantine"),
                 self._abridge(self.removed),
             )
         if self.adjusted:
             yield describe_paths(
-                lambda names: msg("preparation.adjust", "correct the owner or the permissions of {names}", names=names),
+                lambda names: msg("preparation.adjust", t"correct the owner or the permissions of {names}"),
                 (entry.path for entry in self.adjusted),
                 limit=12,
             )
@@ -142,9 +140,8 @@ def plan_files(
             plan.obstacles.append(
                 msg(
                     "preparation.directory_in_the_way",
-                    "{path} is a directory that other programs use, but a link or a file on the other node; give it "
-                    "the same layout on both nodes",
-                    path=path,
+                    t"{path} is a directory that other programs use, but a link or a file on the other node; give it "
+                    t"the same layout on both nodes",
                 )
             )
         elif is_written := is_binding or entry.type == DIRECTORY:

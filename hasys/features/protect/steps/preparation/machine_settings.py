@@ -49,16 +49,14 @@ def plan_settings(
             continue
         (kind, _, name), value = key.partition(":"), wanted.get("value", "")
         if kind == "locale" and (installs_packages or _find_charmap(name)):
-            plan.actions[msg("preparation.locale", "generate the locale {name}", name=name)] = partial(
-                _add_locale, name
-            )
+            plan.actions[msg("preparation.locale", t"generate the locale {name}")] = partial(_add_locale, name)
             plan.edited.append(str(_LOCALE_LIST))
         elif key == "system:timezone" and is_idle and (_ZONES / value).is_file():
             step = msg("preparation.timezone", "set the time zone to {name}", name=value)
             plan.actions[step] = partial(_set_timezone, value)
             plan.edited += map(str, (_ZONE_LINK, _ZONE_NAME))
         elif kind == "limit" and value.isdecimal() and name != "vm.nr_hugepages":  # That one takes memory away.
-            step = msg("preparation.limit", "raise the kernel parameter {name} to {value}", name=name, value=value)
+            step = msg("preparation.limit", t"raise the kernel parameter {name} to {value}")
             plan.actions[step] = partial(_raise_limit, name, value)
         else:
             text = msg(

@@ -102,7 +102,7 @@ class CopiedFiles(Reader):
 
 
 def explain_incomplete(path: str) -> Refused:
-    return Refused(msg("release_copy.incomplete", "the copy lacks the right version of {path!r}", path=path))
+    return Refused(msg("release_copy.incomplete", t"the copy lacks the right version of {path!r}"))
 
 
 def is_code(entry: Entry) -> bool:

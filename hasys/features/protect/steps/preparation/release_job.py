@@ -308,7 +308,7 @@ def _has_run(blueprint: Blueprint, changed_ns: int, path: str) -> bool:
     # A unit that crashes on half of a release is started again too, so only a start that has lasted ends the wait.
     has_lasted = any(state == "active" and uptime >= STARTED_QUIET_SECONDS for uptime, state in started)
     if age < QUIET_SECONDS and not has_lasted:
-        raise Refused(msg("preparation.path_changed", "{path!r} has changed during the copy", path=path))
+        raise Refused(msg("preparation.path_changed", t"{path!r} has changed during the copy"))
     return bool(started)
 
 

@@ -136,7 +136,7 @@ class Gap:
             steps.append(msg("preparation.resume", "finish the preparation that was interrupted"))
         if self.files.written and not steps:
             names = list_names(entry.path for entry in self.files.written)
-            steps.append(msg("preparation.restore", "restore {names}", names=names))
+            steps.append(msg("preparation.restore", t"restore {names}"))
         has_work = bool(steps) and not blockers.obstacles
         units = [show_unit(unit) for unit in needs.units if unit not in blueprint.managed_units]
         obstacles = list(blockers.obstacles)

@@ -43,10 +43,8 @@ def examine_client(command: str, address: str, meter: ActivityMeter, front: str)
             raise Refused(
                 msg(
                     "proof.client_fails",
-                    "--client fails on this server ({cause}); it must exit with status 0 each time, and gets the "
-                    "server's address in $HASYS_ADDRESS, which is now {address}",
-                    cause=cause, address=address,
-                )
+                    t"--client fails on this server ({cause}); it must exit with status 0 each time, and gets the "
+                    t"server's address in $HASYS_ADDRESS, which is now {address}")
             )  # fmt: skip
 
     request()
@@ -93,6 +91,6 @@ def _run(command: str, address: str, *wrapper: str) -> str:
         )  # fmt: skip
         if not result.status:
             return ""
-        status = msg("check.exit_status", "exit status {status}", status=result.status)
+        status = msg("check.exit_status", t"exit status {result.status}")
         return concat(status, ": ", line) if (line := best_error_line(result.stdout)) else status
     return msg("check.timeout", "no response within {seconds:g} s", seconds=REQUEST_TIMEOUT_SECONDS)

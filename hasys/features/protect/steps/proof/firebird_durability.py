@@ -30,7 +30,7 @@ def check_firebird(unit: str, open_files: Iterable[str], directories: Iterable[s
         files.update(path for path in islice(found, MAX_SCANNED_FILES) if path.lower().endswith((".fdb", ".gdb")))
     for path in filter(_lacks_forced_writes, sorted(files)):
         command = shlex.join(["gfix", "-user", "SYSDBA", "-write", "sync", path])
-        yield risk_of_setting(unit, "ForcedWrites", msg("risk.run", "run:\n  {command}", command=command), None)
+        yield risk_of_setting(unit, "ForcedWrites", msg("risk.run", t"run:\n  {command}"), None)
 
 
 def _lacks_forced_writes(path: str) -> bool:

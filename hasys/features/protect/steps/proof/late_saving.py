@@ -79,7 +79,7 @@ def find_late_saving(
             path=min(data.read),
         )  # fmt: skip
     if (stop := read_last_stop(unit)) and (path := find_saved_at_stop(directories, *stop)):
-        return msg("risk.saves_at_stop", "it saved {path} when it last stopped, and has saved nothing since", path=path)
+        return msg("risk.saves_at_stop", t"it saved {path} when it last stopped, and has saved nothing since")
     return ""
 
 

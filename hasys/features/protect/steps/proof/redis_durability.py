@@ -96,8 +96,7 @@ def check_redis(
         yield Risk(
             msg(
                 "risk.no_aof",
-                "{unit} has no append-only file, so a failover loses all changes since its last snapshot",
-                unit=unit,
+                t"{unit} has no append-only file, so a failover loses all changes since its last snapshot",
             ),
             # After a restart with only the file changed, the server would start empty.
             msg(

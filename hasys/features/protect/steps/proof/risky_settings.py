@@ -170,7 +170,7 @@ def _check_servers(unit: str, status: UnitStatus, facts: ProcessFacts, *, is_str
         yield from check_redis(unit, status["ExecStart"], [*_list_unix_sockets(facts), *ports], facts.written_files)
     if "memcached" in programs:
         yield Risk(
-            msg("risk.memcached", "{unit} keeps its data only in memory, so each move empties it", unit=unit),
+            msg("risk.memcached", t"{unit} keeps its data only in memory, so each move empties it"),
             msg("risk.memcached_fix", "if it holds sessions, store them in files or in the database instead"),
         )
     for base in tomcat_directories(facts.arguments):
@@ -254,19 +254,9 @@ def judge_mysql(
         if found := [row[1:] for row in tables if row[0] == engine]:
             names = _abridge([".".join(table) for table in found])
             problem = (
-                msg(
-                    "risk.myisam",
-                    "{unit} has MyISAM tables, which a failover can corrupt ({names})",
-                    unit=unit,
-                    names=names,
-                )
+                msg("risk.myisam", t"{unit} has MyISAM tables, which a failover can corrupt ({names})")
                 if engine == "MyISAM"
-                else msg(
-                    "risk.memory_tables",
-                    "{unit} has MEMORY tables, which each move empties ({names})",
-                    unit=unit,
-                    names=names,
-                )
+                else msg("risk.memory_tables", t"{unit} has MEMORY tables, which each move empties ({names})")
             )
             table = ".".join("`{}`".format(name.replace("`", "``")) for name in found[0])
             yield Risk(problem, _convert_tables([*client, "-e", f"ALTER TABLE {table} ENGINE=InnoDB"]), loses_data=True)
@@ -323,17 +313,12 @@ def check_postgresql(unit: str, data: Path, *, is_streaming: bool) -> Iterator[R
     for name, statement, undo in json.loads("\n".join(map("\t".join, rows)).strip() or "[]"):
         change = SettingChange(unit, (statement,), partial(alter, statement), partial(alter, undo)) if undo else None
         command = shlex.join([*client, "-c", statement, "-c", _RELOAD])
-        yield risk_of_setting(unit, name, msg("risk.run", "run:\n  {command}", command=command), change)
+        yield risk_of_setting(unit, name, msg("risk.run", t"run:\n  {command}"), change)
     for database, *_ in databases[:MAX_DATABASES]:
         if tables := [row[0] for row in query(database, _UNLOGGED_TABLES)]:
             names = f"{database}: {_abridge(tables)}"
             yield Risk(
-                msg(
-                    "risk.unlogged",
-                    "{unit} has unlogged tables, which a failover empties ({names})",
-                    unit=unit,
-                    names=names,
-                ),
+                msg("risk.unlogged", t"{unit} has unlogged tables, which a failover empties ({names})"),
                 _convert_tables([*client, "-d", database, "-c", f"ALTER TABLE {tables[0]} SET LOGGED"]),
                 loses_data=True,
             )
@@ -348,7 +333,7 @@ def check_tomcat(unit: str, base: Path) -> Iterator[Risk]:
         base.glob("webapps/*/WEB-INF/lib/spring-session-*")
     ):
         yield Risk(
-            msg("risk.tomcat", "{unit} keeps its sessions in memory, so a failover logs all users out", unit=unit),
+            msg("risk.tomcat", t"{unit} keeps its sessions in memory, so a failover logs all users out"),
             msg(
                 "risk.tomcat_fix",
                 "add a PersistentValve, and a PersistentManager with a FileStore in a replicated directory, to {path}",
@@ -387,7 +372,7 @@ def _execute(argv: Sequence[str]) -> None:
 
 def _unreadable(unit: str) -> Risk:
     return Risk(
-        msg("risk.unreadable", "hasys cannot log in to {unit} to check that its commits are durable", unit=unit),
+        msg("risk.unreadable", t"hasys cannot log in to {unit} to check that its commits are durable"),
         msg("risk.unreadable_fix", "check the settings that 'hasys help protect-a-service' lists"),
     )
 

@@ -34,7 +34,7 @@ class SettingChange:
         """Return the line of the plan."""
         lines = ", ".join(self.lines)
         if self.file is None:
-            return msg("risk.plan_statement", "{unit}: run {lines}", unit=self.unit, lines=lines)
+            return msg("risk.plan_statement", t"{self.unit}: run {lines}")
         return msg("risk.plan_file", "{unit}: set {lines} in {path}", unit=self.unit, lines=lines, path=self.file)
 
 
@@ -78,14 +78,13 @@ def _describe_manual(change: SettingChange) -> str:
 
 def risk_of_setting(unit: str, setting: str, fix: str, change: SettingChange | None) -> Risk:
     problem = msg(
-        "risk.loses_commits", "{unit} can lose acknowledged changes at a power loss, because of its setting {setting}",
-        unit=unit, setting=setting,
-    )  # fmt: skip
+        "risk.loses_commits", t"{unit} can lose acknowledged changes at a power loss, because of its setting {setting}"
+    )
     return Risk(problem, fix, loses_data=True, is_setting=True, change=change)
 
 
 def advise_line(line: str) -> str:
-    return msg("risk.change_setting", "set '{line}' in its configuration, and restart it", line=line)
+    return msg("risk.change_setting", t"set '{line}' in its configuration, and restart it")
 
 
 class FileEdit:

@@ -70,8 +70,7 @@ def add_found_data(
     return [
         msg(
             "protect.possible_data",
-            "{path} may hold data of the application; replicate it with --path, or ignore it with --skip",
-            path=path,
+            t"{path} may hold data of the application; replicate it with --path, or ignore it with --skip",
         )
         for path in found.uncertain
     ]

@@ -178,16 +178,9 @@ def _describe_left(unit: str, link: Link) -> str:
     if unit == link.client and link.kind is not LinkKind.SHARING:
         return msg(
             "protect.client_left",
-            "{reason}, but does not move with it; point {unit} at the virtual IP, or name both units",
-            reason=link.reason,
-            unit=unit,
+            t"{link.reason}, but does not move with it; point {unit} at the virtual IP, or name both units",
         )
-    return msg(
-        "protect.server_left",
-        "{reason}, but {unit} is not in the group; every node needs its own",
-        reason=link.reason,
-        unit=unit,
-    )
+    return msg("protect.server_left", t"{link.reason}, but {unit} is not in the group; every node needs its own")
 
 
 def find_unlinked_servers(graph: ServiceGraph, known: Collection[str]) -> list[str]:

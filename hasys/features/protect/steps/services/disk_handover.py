@@ -35,8 +35,7 @@ def hand_back(request: Handback, outcome: Outcome) -> bool:
             raise Refused(
                 msg(
                     "new_service.shared_disk_missing",
-                    "{device} does not exist; connect the shared disk to every server",
-                    device=disk.device,
+                    t"{disk.device} does not exist; connect the shared disk to every server",
                 )
             )
     in_fstab = []

@@ -114,7 +114,7 @@ def _list_obstacles(
     yield from (_describe_other_mount(other) for other in others if other.id != mount.id)
     for path in local_paths:
         if is_within(os.path.realpath(path), [point]):
-            yield msg("protect_disk.local_path", "it also holds {path}, which must stay on each node", path=path)
+            yield msg("protect_disk.local_path", t"it also holds {path}, which must stay on each node")
     yield from _list_node_obstacles(disk)
     yield from non_process_holders.describe_loop_devices(number, [point])
     yield from non_process_holders.describe_swap_files(number, [point])
@@ -126,7 +126,7 @@ def _list_obstacles(
 
 def _list_node_obstacles(disk: DataDisk) -> Iterator[str]:
     if not shutil.which(program := f"fsck.{disk.fs_type}", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"):
-        yield msg("protect_disk.no_fsck", "{program} is not installed", program=program)
+        yield msg("protect_disk.no_fsck", t"{program} is not installed")
     for file in sorted(systemd.UNIT_DIR.glob("*.mount")):
         settings = re.findall(r"^(?:What|Where) *= *(\S+)", os.fsdecode(read_or_empty(file)), re.MULTILINE)
         numbers = set(map(non_process_holders.number_of_fstab_source, settings)) - {""}

@@ -36,9 +36,7 @@ class Outcome:
         """Guard a step that removes something of hasys from a service."""
         return self.warning(
             lambda error: msg(
-                "unprotect.cleanup_failed", "cannot clean up after {name} on {node}: {error}",
-                name=name, node=self.node, error=error,
-            )
+                "unprotect.cleanup_failed", t"cannot clean up after {name} on {self.node}: {error}")
         )  # fmt: skip
 
     def warning(self, describe: Callable[[str], str]) -> AbstractContextManager[None]:

@@ -54,14 +54,12 @@ def judge_samba(unit: str, settings: Mapping[str, str], host: str) -> Findings:
     if any(word in mode for word in ("ldapsam", "ipasam", "ads", "domain", "member")):
         problem = msg(
             "protect.samba_logins_need_name",
-            "{unit} takes its identity from the host name, so nobody could log in on another node",
-            unit=unit,
+            t"{unit} takes its identity from the host name, so nobody could log in on another node",
         )
         return Findings((concat(problem, "; ", fix),))
     problem = msg(
         "protect.samba_sid_needs_name",
-        "{unit} takes its SID from the host name, so Windows permissions would not match its users on another node",
-        unit=unit,
+        t"{unit} takes its SID from the host name, so Windows permissions would not match its users on another node",
     )
     return Findings(warnings=(concat(problem, "; ", fix),))
 
@@ -100,7 +98,6 @@ def check_named_data(unit: str, paths: Iterable[str], settings: Iterable[str], h
     if path := next((path for name, path in candidates.items() if name not in text), ""):
         yield msg(
             "protect.path_named_after_host",
-            "{path} is named after this host, so {unit} may not find it on another node; if the service "
-            "derives that name from the host name, set it in the service's configuration",
-            path=path, unit=unit,
-        )  # fmt: skip
+            t"{path} is named after this host, so {unit} may not find it on another node; if the service "
+            t"derives that name from the host name, set it in the service's configuration",
+        )

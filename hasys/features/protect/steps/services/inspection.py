@@ -91,14 +91,11 @@ def resolve_unit(name: str) -> UnitStatus:
         raise Refused(
             msg(
                 "protect.unit_not_found",
-                "there is no service {unit} on this machine; 'systemctl list-units --type=service' lists the services",
-                unit=unit,
+                t"there is no service {unit} on this machine; 'systemctl list-units --type=service' lists the services",
             )
         )
     if is_machine_unit(unit):
-        raise Refused(
-            msg("protect.machine_unit", "{unit} cannot be protected, because every node needs its own", unit=unit)
-        )
+        raise Refused(msg("protect.machine_unit", t"{unit} cannot be protected, because every node needs its own"))
     return status
 
 
@@ -133,9 +130,8 @@ def find_running_unit(status: UnitStatus) -> UnitStatus:
         raise Refused(
             msg(
                 "protect.unit_not_running",
-                "{unit} has no running process to inspect; run this command on the server that has the service's "
-                "data, after 'systemctl start {unit}'",
-                unit=unit,
+                t"{unit} has no running process to inspect; run this command on the server that has the service's "
+                t"data, after 'systemctl start {unit}'",
             )
         )
     return parts[0]
@@ -241,8 +237,7 @@ def inspect_units(
     warnings += (
         msg(
             "protect.file_not_replicated",
-            "{path} is not replicated, because it is private, empty, large or binary; keep it identical on all nodes",
-            path=path,
+            t"{path} is not replicated, because it is private, empty, large or binary; keep it identical on all nodes",
         )
         for path in sorted(local_files)
         if not is_within(path, ("/etc/dbconfig-common",))
@@ -469,9 +464,8 @@ def _describe_side_effects(statuses: Sequence[UnitStatus], selection: PathSelect
     for path in sorted(selection.unreplicated):
         yield msg(
             "protect.writes_to_shared_directory",
-            "{path} is not replicated, because other programs share its directory; if it holds data, move it to a "
-            "directory of the service",
-            path=path,
+            t"{path} is not replicated, because other programs share its directory; if it holds data, move it to a "
+            t"directory of the service",
         )
     own = {name for status in statuses for name in (status["Id"], *list_parents(status))}
     for wrapper in sorted({name for status in statuses for name in list_generated_wrappers(status["Id"])}):

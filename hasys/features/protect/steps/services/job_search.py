@@ -63,7 +63,7 @@ def find_jobs(
         if job.is_among(skip):
             obstacle = msg("jobs.left_skipped", "skipped")
         elif job.group not in ("", group) and not job.is_among(add):
-            obstacle = msg("jobs.left_other_group", "belongs to group {group}", group=job.group)
+            obstacle = msg("jobs.left_other_group", t"belongs to group {job.group}")
         if reason and not obstacle:
             taken[index] = reason
         elif obstacle or not (job.is_rotation or is_dispatcher(job) or package_of(packages, job)):
@@ -96,13 +96,7 @@ def find_jobs(
 
 def _check_added(name: str, jobs: list[LocalJob], group: str) -> None:
     if not jobs:
-        raise Refused(
-            msg(
-                "jobs.not_found",
-                "{name} is no scheduled job of this server; see 'hasys help own-program'",
-                name=name,
-            )
-        )
+        raise Refused(msg("jobs.not_found", t"{name} is no scheduled job of this server; see 'hasys help own-program'"))
     if all(obstacles := [_find_obstacle(job, group) for job in jobs]):
         raise Refused(msg("jobs.refused", "{name} cannot belong to a group: {reason}", name=name, reason=obstacles[0]))
 

@@ -60,9 +60,7 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
         raise Refused(
             msg(
                 "protect.use_module",
-                "the module for {unit} needs more than an address; run 'hasys protect --module {module}'",
-                unit=unit,
-                module=module,
+                t"the module for {unit} needs more than an address; run 'hasys protect --module {module}'",
             )
         )
     return ModuleChoice(module, {"unit": unit}) if (module := _match(_MODULES, name)) else None

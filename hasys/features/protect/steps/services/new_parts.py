@@ -68,12 +68,7 @@ def _resolve(name: str, group: str, claims: Claims) -> UnitStatus:
         owner = claims.units.get(unit) or claims.units.get(find_postgresql_directory(unit))
         if owner == group:
             raise Refused(
-                msg(
-                    "protect.already_protected",
-                    "group {group} already protects {unit}; see 'hasys status {group}'",
-                    unit=unit,
-                    group=group,
-                )
+                msg("protect.already_protected", t"group {group} already protects {unit}; see 'hasys status {group}'")
             )
         if owner:
             raise Refused(_describe_owned(unit, owner, group))

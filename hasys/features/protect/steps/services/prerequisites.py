@@ -51,8 +51,7 @@ def check_prerequisites(needed: Prerequisites, packages: PackageDatabase, *, has
         obstacles.append(
             msg(
                 "protect.unit_missing",
-                "{unit} is missing or masked; install or unmask it, and run 'systemctl daemon-reload'",
-                unit=needed.unit,
+                t"{needed.unit} is missing or masked; install or unmask it, and run 'systemctl daemon-reload'",
             )
         )
     if needed.directories and os.geteuid() == 0:
@@ -77,9 +76,7 @@ def check_prerequisites(needed: Prerequisites, packages: PackageDatabase, *, has
 
 def describe_missing_packages(install_command: str, names: Iterable[str]) -> Findings:
     command = " ".join((install_command, *names))
-    obstacle = msg(
-        "protect.packages_missing", "packages are missing or not completely installed; run: {command}", command=command
-    )
+    obstacle = msg("protect.packages_missing", t"packages are missing or not completely installed; run: {command}")
     return Findings((obstacle,), fixes=(Fix(f"{command} -y"),))
 
 
@@ -97,9 +94,9 @@ def _check_ids(source: str, accounts: Sequence[Account], existing: Mapping[str, 
         if current == account.id:
             continue
         label = (
-            msg("protect.user", "user {name}", name=account.name)
+            msg("protect.user", t"user {account.name}")
             if kind == "user"
-            else msg("protect.group", "group {name}", name=account.name)
+            else msg("protect.group", t"group {account.name}")
         )
         if holder := next((name for name, number in existing.items() if number == account.id), ""):
             obstacle = msg(

@@ -261,24 +261,16 @@ def _find_sharing(client: Service, server: Service) -> Iterator[Link]:
 
 
 def _describe_setting(client: str, server: str, location: str) -> str:
-    return msg(
-        "protect.link_setting", "{client} uses {server} ({location})", client=client, server=server, location=location
-    )
+    return msg("protect.link_setting", t"{client} uses {server} ({location})")
 
 
 def _describe_connection(client: str, server: str, host: str, endpoint: Endpoint) -> str:
     address = f"{host}:{endpoint}" if host else endpoint
-    return msg(
-        "protect.link_connection",
-        "{client} is connected to {server} at {address}",
-        client=client,
-        server=server,
-        address=address,
-    )
+    return msg("protect.link_connection", t"{client} is connected to {server} at {address}")
 
 
 def _describe_dependency(client: str, server: str) -> str:
-    return msg("protect.link_dependency", "the unit {client} depends on {server}", client=client, server=server)
+    return msg("protect.link_dependency", t"the unit {client} depends on {server}")
 
 
 def _file_of(location: str) -> str:

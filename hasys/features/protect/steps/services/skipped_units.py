@@ -49,9 +49,7 @@ def describe_directories(
         if any(_overlaps(path, service.selection.directories) for service in kept):
             yield msg(
                 "protect.skipped_directory_left",
-                "{path} is left out, because it belongs to {unit}; add it with --path if the application needs it",
-                path=path,
-                unit=unit,
+                t"{path} is left out, because it belongs to {unit}; add it with --path if the application needs it",
             )
     for service in skipped:
         for path in sorted(service.selection.data_directories):

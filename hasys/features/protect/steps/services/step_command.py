@@ -112,9 +112,8 @@ def get_handlers(config: NodeConfig) -> Handlers:
 def _describe_held_jobs(group: str, node: str, error: str) -> str:
     return msg(
         "unprotect.jobs_not_returned",
-        "the scheduled jobs stay off on {node} ({error}); correct that, and run 'hasys unprotect {group}' there",
-        group=group, node=node, error=error,
-    )  # fmt: skip
+        t"the scheduled jobs stay off on {node} ({error}); correct that, and run 'hasys unprotect {group}' there",
+    )
 
 
 def _check(needed: Prerequisites) -> Findings:

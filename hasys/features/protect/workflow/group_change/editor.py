@@ -239,7 +239,7 @@ class GroupEditor:
 
 
 def part_skipped_error(group: str, option: str, name: str) -> Refused:
-    problem = msg("group_change.skips_part", "{name} is part of {group}; to remove it, run:", name=name, group=group)
+    problem = msg("group_change.skips_part", t"{name} is part of {group}; to remove it, run:")
     return Refused(concat(problem, "\n  ", verbatim(shlex.join(["hasys", "unprotect", group, option, name]))))
 
 

@@ -67,11 +67,7 @@ def _describe_paths(change: GroupChange) -> Iterator[str]:
             node=change.holder,
         )
     for path in sorted(after - before):
-        yield msg(
-            "group_change.plan_file",
-            "{path} will be the same on all nodes. Viewers of the group can read it.",
-            path=path,
-        )
+        yield msg("group_change.plan_file", t"{path} will be the same on all nodes. Viewers of the group can read it.")
     if released := [*gained_paths(change.after, change.before), *sorted(before - after)]:
         yield msg(
             "group_change.plan_released",

@@ -111,7 +111,7 @@ async def run_transition(
             ).run()
 
         async def undo(cause: str) -> None:
-            notice = msg("group_change.undoing", "undoing the change of {group}", group=change.group)
+            notice = msg("group_change.undoing", t"undoing the change of {change.group}")
             on_progress(concat(cause, notice))
             try:
                 await repeat_once(partial(run, is_undo=True), on_progress)
@@ -142,7 +142,7 @@ async def run_transition(
 
 
 def describe_undone(change: GroupChange) -> str:
-    text = msg("group_change.undone", "the change was undone; see 'hasys status {group}'", group=change.group)
+    text = msg("group_change.undone", t"the change was undone; see 'hasys status {change.group}'")
     if units := layouts.added_units(change.before, change.after):
         note = msg(
             "group_change.undone_units",

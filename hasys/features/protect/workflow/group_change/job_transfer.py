@@ -42,9 +42,7 @@ class JobTransfer:
                 self.on_warning(
                     msg(
                         "group_change.jobs_not_copied",
-                        "the jobs were not copied ({error}); run 'hasys doctor diff {group} --fix'",
-                        error=error,
-                        group=self.group,
+                        t"the jobs were not copied ({error}); run 'hasys doctor diff {self.group} --fix'",
                     )
                 )
 

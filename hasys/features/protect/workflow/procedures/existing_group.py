@@ -85,15 +85,14 @@ def resolve_interrupted(session: Session, group: str) -> str:
         raise Refused(
             msg(
                 "group_change.no_parts",
-                "group {group} already exists; to change it, name a unit, or add --path, --skip or --merge",
-                group=group,
+                t"group {group} already exists; to change it, name a unit, or add --path, --skip or --merge",
             )
         )
     is_undo = not session.run(lambda cluster: execution.is_in_effect(cluster, change))
     effect = (
-        msg("group_change.plan_undo", "The interrupted change of {group} will be undone.", group=group)
+        msg("group_change.plan_undo", t"The interrupted change of {group} will be undone.")
         if is_undo
-        else msg("group_change.plan_finish", "The interrupted change of {group} will be completed.", group=group)
+        else msg("group_change.plan_finish", t"The interrupted change of {group} will be completed.")
     )
     session.on_progress(effect)
     if session.is_confirmed(default=True):

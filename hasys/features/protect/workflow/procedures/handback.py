@@ -34,12 +34,7 @@ def remove_group(session: Session, group: str, find_gated_node: Callable[[str], 
             lambda cluster: unprotect_group(cluster, group, session.timeout, session.on_progress, session.on_warning)
         )
     except HasysError as error:
-        advice = msg(
-            "unprotect.unfinished",
-            "{error}; to continue, run 'hasys unprotect {group}' again",
-            error=error,
-            group=group,
-        )
+        advice = msg("unprotect.unfinished", t"{error}; to continue, run 'hasys unprotect {group}' again")
         raise (TimedOut if isinstance(error, TimedOut) else Refused)(advice) from None
     if names := _service_names(handback):
         session.on_progress(
@@ -60,7 +55,7 @@ def _report_plan(session: Session, plan: UnprotectPlan) -> None:
     handback = plan.handback
     if plan.undo is not None:
         session.on_progress(
-            msg("unprotect.plan_undo", "The unfinished installation of {group} will be undone.", group=handback.group)
+            msg("unprotect.plan_undo", t"The unfinished installation of {handback.group} will be undone.")
         )
         return
     session.on_progress(

@@ -57,7 +57,7 @@ def remove_parts(session: Session, group: str, names: Sequence[str], paths: Sequ
     session.run(lambda cluster: execution.execute_change(cluster, change, session.timeout, session.on_progress))
     if jobs:
         session.run(lambda cluster: remove_jobs(cluster, group, change.holder, jobs, session.timeout))
-    session.on_progress(msg("group_change.done", "Group {group} was changed.", group=group))
+    session.on_progress(msg("group_change.done", t"Group {group} was changed."))
 
 
 def _check_jobs(session: Session, change: GroupChange, jobs: Sequence[str]) -> None:
@@ -106,9 +106,7 @@ def _remove(before: Layout, group: str, units: Sequence[str], paths: Sequence[st
             ]
         )
     if units and not any(ref.kind in SERVICE_KINDS for ref in editor.layout):
-        raise Refused(
-            msg("group_change.last_unit", "{group} would have no service; run 'hasys unprotect {group}'", group=group)
-        )
+        raise Refused(msg("group_change.last_unit", t"{group} would have no service; run 'hasys unprotect {group}'"))
     for path in reversed(paths):
         editor.remove_path(path)
     add_local_paths(editor.spec, paths)
@@ -158,9 +156,8 @@ def _warn(session: Session, change: GroupChange, units: Sequence[str]) -> None:
         session.on_warning(
             msg(
                 "group_change.proof_deleted",
-                "the proof checks a unit that leaves the group, and will be deleted; to prove the rest afterwards, "
-                "run 'hasys protect --group {group} --proof drill' on the Active",
-                group=change.group,
+                t"the proof checks a unit that leaves the group, and will be deleted; to prove the rest afterwards, "
+                t"run 'hasys protect --group {change.group} --proof drill' on the Active",
             )
         )
     databases = layouts.databases(change.before).items()

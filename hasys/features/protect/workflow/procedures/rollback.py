@@ -30,7 +30,7 @@ def apply_or_roll_back(
         raise
     except (HasysError, OSError, KeyboardInterrupt) as error:
         cause = str(error) or msg("protect.interrupted", "interrupted")
-        session.on_warning(concat(cause, "\n", msg("protect.rolling_back", "returning {unit} to systemd", unit=unit)))
+        session.on_warning(concat(cause, "\n", msg("protect.rolling_back", t"returning {unit} to systemd")))
         try:
             node = session.run(
                 lambda cluster: finish_despite_cancellation(

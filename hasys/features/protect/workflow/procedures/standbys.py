@@ -64,7 +64,5 @@ def _relax(session: Session, plan: StandbyPlan, needed: Prerequisites) -> Standb
         and not session.run(lambda cluster: check_other_nodes(cluster, [plan.node], needed)).obstacles
     ):
         findings = Findings(warnings=(*findings.warnings, *findings.obstacles))
-    note = msg(
-        "preparation.impossible", "{node} cannot be prepared, so it gets no users, packages or files", node=plan.node
-    )
+    note = msg("preparation.impossible", t"{plan.node} cannot be prepared, so it gets no users, packages or files")
     return replace(plan, steps=(), findings=findings + Findings(warnings=(note,) if plan.steps else ()))

@@ -62,22 +62,19 @@ def report_redundancy(session: Session, group: str) -> None:
         session.on_progress(
             msg(
                 "protect.manual_failover",
-                "Group {group} is running, but will not fail over automatically. If its server fails, run "
-                "'hasys recover' on the Standby. To make the failover automatic, see 'hasys help two-servers'.",
-                group=group,
+                t"Group {group} is running, but will not fail over automatically. If its server fails, run "
+                t"'hasys recover' on the Standby. To make the failover automatic, see 'hasys help two-servers'.",
             )
         )
     elif reason:
         session.on_progress(
             msg(
                 "protect.not_redundant_yet",
-                "Group {group} is running, but is not redundant yet ({reason}). See 'hasys status {group}'.",
-                group=group,
-                reason=reason,
+                t"Group {group} is running, but is not redundant yet ({reason}). See 'hasys status {group}'.",
             )
         )
     else:
-        session.on_progress(msg("protect.redundant", "Group {group} is running and redundant.", group=group))
+        session.on_progress(msg("protect.redundant", t"Group {group} is running and redundant."))
 
 
 def _run_proof(session: Session, plan: ProofPlan | None) -> str:
@@ -109,17 +106,15 @@ def _prove(session: Session, plan: ProofPlan) -> str:
         if AGENT_UNIT in monitor.spec.proof.reaches:
             return msg(
                 "proof.guest_silent",
-                "the guest's agent does not answer ({cause}); look at the guest's console, and then run "
-                "'hasys protect --group {group} --proof drill'",
-                cause=cause, group=group,
-            )  # fmt: skip
+                t"the guest's agent does not answer ({cause}); look at the guest's console, and then run "
+                t"'hasys protect --group {group} --proof drill'",
+            )
         if monitor.spec.HasField("script") and monitor.spec.proof.reaches:
             return msg(
                 "proof.client_fails_on_active",
-                "the client of the proof fails on the Active ({cause}); test the application at its virtual IP, or "
-                "run 'hasys protect --group {group} --client COMMAND' with another command",
-                cause=cause, group=group,
-            )  # fmt: skip
+                t"the client of the proof fails on the Active ({cause}); test the application at its virtual IP, or "
+                t"run 'hasys protect --group {group} --client COMMAND' with another command",
+            )
         return msg(
             "proof.answer_changed",
             "the check of the proof fails on the Active ({cause}); test the application at its virtual IP, and if only "
@@ -131,15 +126,14 @@ def _prove(session: Session, plan: ProofPlan) -> str:
         if monitor.spec.proof.automatic:
             return msg(
                 "proof.deferred",
-                "the proof runs by itself once a Standby is in sync; 'hasys status {group}' shows the result",
-                group=group,
-            )  # fmt: skip
+                t"the proof runs by itself once a Standby is in sync; 'hasys status {group}' shows the result",
+            )
         return _advise_switchover(group)
     if method != SWITCHOVER and not plan.drill_obstacle:
-        session.on_progress(msg("proof.drilling", "proving {group} on {node} with a drill", group=group, node=node))
+        session.on_progress(msg("proof.drilling", t"proving {group} on {node} with a drill"))
         result = session.run(lambda cluster: proof.prove_by_drill(cluster, monitor, node, timeout))
     elif method == SWITCHOVER or _agrees_to_switchover(session, node):
-        session.on_progress(msg("proof.moving", "proving {group} with a switchover to {node}", group=group, node=node))
+        session.on_progress(msg("proof.moving", t"proving {group} with a switchover to {node}"))
         result = session.run(
             lambda cluster: proof.prove_by_switchover(cluster, monitor, node, timeout, session.on_progress)
         )
@@ -147,7 +141,7 @@ def _prove(session: Session, plan: ProofPlan) -> str:
         return _advise_switchover(group)
     cause = get_prose(result, "trouble")
     if is_proven(result):
-        session.on_progress(concat(msg("proof.passed", "The proof passed on {node}.", node=node), " ", plan.coverage))
+        session.on_progress(concat(msg("proof.passed", t"The proof passed on {node}."), " ", plan.coverage))
         return ""
     if result.outcome == ProofOutcome.PASSED:
         shown = msg(
@@ -158,21 +152,17 @@ def _prove(session: Session, plan: ProofPlan) -> str:
         session.on_progress(shown)
         return ""
     if result.outcome == ProofOutcome.FAILED:
-        return msg("proof.failed_on", "the proof on {node} failed: {cause}", node=node, cause=cause)
-    summary = msg("proof.inconclusive_on", "the proof on {node} is inconclusive: {cause}", node=node, cause=cause)
+        return msg("proof.failed_on", t"the proof on {node} failed: {cause}")
+    summary = msg("proof.inconclusive_on", t"the proof on {node} is inconclusive: {cause}")
     return concat(summary, "\n", _advise_switchover(group))
 
 
 def _agrees_to_switchover(session: Session, node: str) -> bool:
     question = msg(
-        "proof.confirm_switchover",
-        "Prove it now with a switchover to {node}? Clients are disconnected briefly.",
-        node=node,
+        "proof.confirm_switchover", t"Prove it now with a switchover to {node}? Clients are disconnected briefly."
     )
     return not session.yes and session.ask(question)
 
 
 def _advise_switchover(group: str) -> str:
-    return msg(
-        "proof.advise_switchover", "{group} is not proven; at a quiet time, run 'hasys switchover {group}'", group=group
-    )
+    return msg("proof.advise_switchover", t"{group} is not proven; at a quiet time, run 'hasys switchover {group}'")

@@ -95,7 +95,7 @@ def hand_back(unit: str, outcome: Outcome, *, is_holder: bool) -> None:
         with outcome.cleaning(line.location):
             restored += [line] if start_lines.restore(line) else []
     outcome.warnings += (
-        msg("generated.stays_disabled", "{name} stays disabled, because another node has the current data", name=name)
+        msg("generated.stays_disabled", t"{name} stays disabled, because another node has the current data")
         for name in (*(line.location for line in origin.lines), *origin.enabled_units)
         if not is_holder
     )
@@ -167,13 +167,12 @@ def _keep_unit(unit: str, outcome: Outcome) -> None:
         raise Refused(
             msg(
                 "generated.start_by_hand",
-                "the program does not stay up in {unit}; start it as you did before, and see 'journalctl -u {unit}'",
-                unit=unit,
+                t"the program does not stay up in {unit}; start it as you did before, and see 'journalctl -u {unit}'",
             )
         )
     with outcome.enabling(unit):
         systemctl("enable", "--", unit)
-        outcome.warnings.append(msg("generated.unit_kept", "{unit} is kept, and starts the program at boot", unit=unit))
+        outcome.warnings.append(msg("generated.unit_kept", t"{unit} is kept, and starts the program at boot"))
     with outcome.cleaning(unit):
         _forget_origin(unit)
 

@@ -73,14 +73,14 @@ class Offer:
         """What systemd would report if the unit were running."""
         if program := self.program:
             pids = (*procfs.process_tree(program.pid), *running_programs.list_wrappers(program.pid))
-            description = msg("generated.program", "Process {pid}, which has no unit", pid=program.pid)
+            description = msg("generated.program", t"Process {program.pid}, which has no unit")
             own = {"Type": "simple", "MainPID": str(program.pid), processes.PIDS_PROPERTY: " ".join(map(str, pids))}
             variables = [f"{name}={value}" for name, value in program_unit.select_environment(program).items()]
             seconds = 90, 90
             pause = restart_loops.find_pause(program)
             own |= {"Restart": "always", "RestartUSec": f"{pause}s"} if pause else {"Restart": "on-failure"}
         else:
-            description = msg("compose.project", "Docker Compose project {name}", name=self.name)
+            description = msg("compose.project", t"Docker Compose project {self.name}")
             own, seconds = {"Type": "notify"}, (project_unit.START_SECONDS, project_unit.stop_seconds(self.containers))
             own["Restart"], variables = "always", []
         return UnitStatus(

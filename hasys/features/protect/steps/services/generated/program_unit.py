@@ -69,9 +69,8 @@ def derive(unit: str, program: Program, starts: Sequence[Expansion]) -> Generate
     )
     too_rare = msg(
         "generated.long_pause",
-        "the loop of {unit} sleeps for over an hour, but hasys would repeat it hourly; replace the loop with a cron "
-        "job, or add --skip {unit}",
-        unit=unit,
+        t"the loop of {unit} sleeps for over an hour, but hasys would repeat it hourly; replace the loop with a cron "
+        t"job, or add --skip {unit}",
     )
     obstacles = (too_rare,) if (find_pause(program) or 0) > MAX_PAUSE_SECONDS else ()
     note = msg(
@@ -160,11 +159,9 @@ def check_lines(starts: Sequence[Expansion]) -> Iterator[str]:
     """Yield the reasons why hasys cannot disable these lines."""
     for line in (start.line for start in starts):
         if line.is_periodic:
-            yield msg("generated.periodic_line", "the job at {location} would start it again", location=line.location)
+            yield msg("generated.periodic_line", t"the job at {line.location} would start it again")
         elif not line.does_one_thing:
-            yield msg(
-                "generated.mixed_line", "its start line at {location} also does other things", location=line.location
-            )
+            yield msg("generated.mixed_line", t"its start line at {line.location} also does other things")
 
 
 def _is_plain_directory(path: str) -> bool:

@@ -49,9 +49,7 @@ def derive(
     info = json.loads(docker.run("info", "--format={{json .}}").stdout)
     project = replace(_describe(running), skipped=tuple(name for name in skipped if LAYER_PATH.match(name)))
     if reason := next(_find_refusals(project, info["CgroupDriver"], starts), ""):
-        raise Refused(
-            msg("compose.refused", "project {name} cannot be protected: {reason}", name=project.name, reason=reason)
-        )
+        raise Refused(msg("compose.refused", t"project {project.name} cannot be protected: {reason}"))
     project, changed = _choose_home(projects.with_containers(project, containers, running), running)
     config, volumes, paths = project.read_config(), list_volumes(containers), _list_paths(project, containers)
     layer_findings = _check_layers(running, skipped)
@@ -66,20 +64,15 @@ def derive(
         *layer_findings.warnings,
         *check_write_access(project, paths),
         *(
-            msg(
-                "compose.foreign_volume",
-                "volume {name} is not replicated; every node must reach its storage",
-                name=name,
-            )
+            msg("compose.foreign_volume", t"volume {name} is not replicated; every node must reach its storage")
             for name, volume in volumes.items()
             if not directory_of(volume) and (volume["Options"] or {}).get("type") != "tmpfs"
         ),
         *(
             msg(
                 "compose.external_network",
-                "a node that lacks the network {name} gets a plain bridge; other containers on it move only if you "
-                "also name their project",
-                name=name,
+                t"a node that lacks the network {name} gets a plain bridge; other containers on it move only if you "
+                t"also name their project",
             )
             for name in list_external_networks(config)
         ),
@@ -189,11 +182,7 @@ def _check_changes(project: Project, changed: Sequence[Container]) -> Iterator[s
 def _check_containers(project: Project, config: Config, running: Sequence[Container]) -> Iterator[str]:
     for service, container in {container.service: container for container in running}.items():
         if container.status != "running":
-            yield msg(
-                "compose.not_running",
-                "service {service} is paused or keeps restarting; repair or stop it",
-                service=service,
-            )
+            yield msg("compose.not_running", t"service {service} is paused or keeps restarting; repair or stop it")
         if container.anonymous_volumes and project.services[service] > 1:
             yield msg(
                 "compose.scaled_anonymous",
@@ -215,8 +204,7 @@ def _check_containers(project: Project, config: Config, running: Sequence[Contai
         if any(not item["HostPort"] for items in bindings.values() for item in items or ()):
             yield msg(
                 "compose.random_port",
-                "service {service} publishes a random port, which changes at each start; give it a fixed one",
-                service=service,
+                t"service {service} publishes a random port, which changes at each start; give it a fixed one",
             )
         host = container.id[:12]
         patterns = (f"{escape(m['Source'])}/{level}*@{host}" for m in container.mounts for level in ("", "*/"))
