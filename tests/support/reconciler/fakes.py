@@ -54,7 +54,7 @@ class FakeGuard:
     """A guard that permits the epochs in ``allowed`` and appends its actions to the shared ``log``."""
 
     def __init__(self, log: list[str]) -> None:
-        self.session = 1
+        self.session, self.boot_id = 1, ""
         self.is_connected = True
         self.allowed: dict[str, int] = {}
         self.plans: dict[str, Plan] = {}
