@@ -134,7 +134,7 @@ class UpgradeHarness:
         """Assert that no probe of the group's address was lost, and that only ``node`` answered."""
         address = VIP if group == "web" else OTHER_VIP
         self.assert_active(group, node)
-        assert self.lab.addresses.events(address, since) == [], "no kernel saw the address come or go"
+        assert self.lab.addresses.events(address, since) == [], self.cluster.diagnostics()
         self.probes[group].wait_answer(10)
         outage = self.probes[group].outage(since, time.monotonic() - 1)  # Ignore probes that are still in flight.
         assert outage.asked
