@@ -56,7 +56,8 @@ def _read_array(text: str) -> tuple[list[str], int]:
 
 
 def _resolve(words: list[str]) -> tuple[click.Command, list[str]]:
-    words = words[1:] if words[0] == "hasys" else words
+    if words[:2] == ["hasys", "drill"]:  # The node step has the options of the command.
+        words = ["doctor", *words[1:]]
     assert words[0] in set(COMMANDS), f"no command {words[0]}"
     command, words = COMMANDS[words[0]].load(), words[1:]
     while isinstance(command, click.Group) and words and not words[0].startswith("-"):

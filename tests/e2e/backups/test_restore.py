@@ -324,7 +324,7 @@ def test_site_whose_last_batch_fell_inside_a_restore_finishes_it() -> None:
             for name in reversed(PRIMARY_SITE_MEMBERS):
                 lab.power_off(name)
         config = str(cluster.folder / "dr1" / "node.yaml")
-        result = cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")
+        result = cluster.on_node("dr1", "cluster", "site", "recover", "--config", config, "--yes", "--others-are-off")
         assert not result.returncode, result.stderr
         site.expect_start("good")
 
@@ -345,7 +345,7 @@ def test_site_with_only_the_restored_settings_starts_after_another_restore() -> 
             lab.power_off(name)
         site.forget_starts()
         config = str(cluster.folder / "dr1" / "node.yaml")
-        cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")
+        cluster.on_node("dr1", "cluster", "site", "recover", "--config", config, "--yes", "--others-are-off")
         until(
             lambda: has_message(
                 cluster.on_node("dr1", "events", "-o", "json").stdout, "data_restore.config_file_restored"

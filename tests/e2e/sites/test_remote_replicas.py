@@ -36,7 +36,7 @@ def test_a25_remote_replica_takes_over_with_reported_data_loss(lab: Lab) -> None
     for name in reversed(PRIMARY_SITE_MEMBERS):  # The Active goes last, so that no other node takes over in between.
         lab.power_off(name)
     config = str(cluster.folder / "dr1" / "node.yaml")
-    result = cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")
+    result = cluster.on_node("dr1", "cluster", "site", "recover", "--config", config, "--yes", "--others-are-off")
     assert result.returncode == 0, result.stderr
     loss_match = re.search(data_loss_pattern("shop", "n1"), result.stderr)
     assert loss_match, result.stderr
@@ -52,7 +52,7 @@ def test_a25_site_recovered_by_mistake_yields_and_resumes_replication(lab: Lab) 
     cluster = stage.cluster
     lab.partition(PRIMARY_SITE_MEMBERS, ("dr1",))
     config = str(cluster.folder / "dr1" / "node.yaml")
-    result = cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")
+    result = cluster.on_node("dr1", "cluster", "site", "recover", "--config", config, "--yes", "--others-are-off")
     assert result.returncode == 0, result.stderr
     write_command = ("sh", "-c", f"echo only there >{PATH}/mistake")
     until(

@@ -25,7 +25,7 @@ def test_pair_restarts_and_changes_an_address_without_a_warning_or_a_lost_write(
         pair.wait_for_clients()
 
     def list_warnings() -> list[str]:
-        events = json.loads(pair.check("n1", "get", "events", "-o", "json"))["items"]
+        events = json.loads(pair.check("n1", "config", "get", "events", "-o", "json"))["items"]
         return sorted(e["message"] for e in events if e["type"] != "Normal" and e["regarding"]["kind"] != "Node")
 
     with running_pair("safe") as pair:

@@ -75,7 +75,7 @@ def assert_peer_rejoins_unnoticed(pair: Pair) -> None:
         pair.lab.power_on(member)
 
     def states() -> set[str]:
-        return {member["state"] for member in json.loads(pair.check("n2", "member", "list", "-o", "json"))["members"]}
+        return {member["state"] for member in json.loads(pair.check("n2", "node", "list", "-o", "json"))["members"]}
 
     pair.wait(lambda: states() == {"Leader", "Follower"}, "every member to vote")
     pair.wait_in_sync("n2")
@@ -93,7 +93,7 @@ def test_survivor_operates_its_groups_without_a_confirmation() -> None:
         pair.wait(lambda: phases(pair, "n1") == {"shop": "Stopped", "db": "Running"}, "only the database to start")
         assert "Primary" in pair.check("n1", "postgresql", "status")
         pair.check("n1", "postgresql", "restart", "db", "--force", "--yes")
-        pair.check("n1", "backup", "--no-encryption", str(pair.home("n1") / "backup"))
+        pair.check("n1", "cluster", "backup", "--no-encryption", str(pair.home("n1") / "backup"))
 
         pair.power_on("n2")
         pair.wait(lambda: not [*(pair.home("n1") / "n1/data/stopped").iterdir()], "the leader to record the stop")
@@ -156,7 +156,7 @@ def test_gateway_survivor_accepts_changes_without_an_interruption(tmp_path: Path
         recover(pair, "n2")
         pair.wait(lambda: {*phases(pair, "n2").values()} <= {"Running", "Degraded"}, "the leader to see the groups")
         pair.check("n2", "postgresql", "config", "set", "db", "work_mem=8MB")
-        pair.check("n2", "policy", "set", "arbiter", "--arbiter", disk.device["n1"])
+        pair.check("n2", "cluster", "policy", "set", "arbiter", "--arbiter", disk.device["n1"])
         assert service_processes(pair.machines["n2"]) == programs
         assert probe.outage(began).felt <= 0.1
         reboot(pair, "n2")
@@ -201,7 +201,7 @@ def test_second_survivor_starts_nothing_and_keeps_its_data_until_it_is_told_to_y
     with running_pair("safe", before_start=lambda c: Router(c.lab)) as pair:
         pair.lab.power_off("n1")
         recover(pair, "n2")  # It has the higher terms, generations and timelines.
-        pair.check("n2", "policy", "set", "gateway", "--router", ROUTER, "--yes")
+        pair.check("n2", "cluster", "policy", "set", "gateway", "--router", ROUTER, "--yes")
         pair.lab.power_off("n2")
         pair.power_on("n1")
         pair.wait_for_clients()
@@ -216,7 +216,7 @@ def test_second_survivor_starts_nothing_and_keeps_its_data_until_it_is_told_to_y
         pair.wait_for_clients()
         assert not list_quarantined_groups(pair, "n2")
 
-        pair.check("n1", "site", "yield", "n2", "--yes")
+        pair.check("n1", "cluster", "site", "yield", "n2", "--yes")
         pair.wait_in_sync("n1")
         assert watch.last_answer(SHOP_ADDRESS, "n2") is None
         assert service_processes(pair.machines["n1"]) == programs
@@ -278,7 +278,7 @@ def test_survivor_gains_a_directory_and_a_witness() -> None:
         recover(pair, "n2")
         create_directory_group(pair, "n2")
         files = ("--ca", str(pair.home("n2") / "ca"), "--save-to", str(pair.home("n2")))
-        pair.check("n2", "member", "add", "w", "--role", "Witness", "--address", "10.77.0.3,10.78.0.3", *files)
+        pair.check("n2", "node", "add", "w", "--role", "Witness", "--address", "10.77.0.3,10.78.0.3", *files)
         pair.lab.machine("w", 3, (*hasys_command(), "witness", "run", "--config", f"{pair.home('n2')}/w/node.yaml"))
         pair.wait(lambda: pair.status("n2")["cluster"].get("policyChange") == "", "the witness to be added")
         assert pair.status("n2")["cluster"]["voters"] == 2

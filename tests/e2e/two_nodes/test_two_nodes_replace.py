@@ -95,7 +95,7 @@ def test_replaced_active_stops_although_the_ca_has_been_replaced_too() -> None:
         process, token = pair.start_replacement("n1", 3)
         pair.join(pair.add_machine("new", 3), "n1", token)
         pair.finish_replacement(process)
-        pair.check("n2", "cert", "renew", "--replace-ca", "--yes")
+        pair.check("n2", "cluster", "cert", "renew", "--replace-ca", "--yes")
         pair.wait_in_sync("n2")
         assert_return_is_harmless(pair, old, "n2")
 

@@ -2,6 +2,7 @@
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.schema.prose_fields import set_prose
 from hasys.model import event_catalog
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -115,10 +116,8 @@ def failover_events() -> list[pb.Event]:
 
 def _event(number: int, second: int, reason: str, kind: str, fields: dict[str, str], duration_ms: int) -> pb.Event:
     event = pb.Event(reason=reason, node=fields.get("node", ""), epoch=8, clock=NODE_B)
-    event.type, event.message = (
-        event_catalog.get_reason(reason).severity,
-        event_catalog.format_message(reason, **fields),
-    )
+    event.type = event_catalog.get_reason(reason).severity
+    set_prose(event, message=event_catalog.format_message(reason, **fields))
     event.metadata.name, event.metadata.resource_version = f"event-{number}", number
     event.time.CopyFrom(timestamp(second))
     event.regarding.kind, event.regarding.group = kind, fields.get("group", "") if kind == "Group" else ""

@@ -157,7 +157,7 @@ def test_commands_of_other_tools_suggest_the_hasys_equivalent(hasys: Run) -> Non
 
 def test_help_and_version_work_in_conventional_forms(hasys: Run) -> None:
     assert hasys("help").stdout == hasys("--help").stdout
-    assert hasys("help", "get").stdout == hasys("config", "get", "--help").stdout
+    assert hasys("help", "config", "get").stdout == hasys("config", "get", "--help").stdout
     assert hasys("--version").stdout.splitlines() == hasys("version").stdout.splitlines()[:1]
     assert has_message(hasys("config", "get").stderr, "selection.kind_required", kinds="groups, nodes")
     assert has_message(hasys("apply").stderr, "cli_apply.no_input")

@@ -19,7 +19,7 @@ COMMANDS = (
     "status",
     "status -o wide",
     "events",
-    "history",
+    "events --history",
     "events --history scada-historian",
     "config get events",
     "config get op",
@@ -56,7 +56,7 @@ def test_no_line_exceeds_terminal_width_and_no_word_is_split(hasys: Run, command
             "backoff",
         )
     }
-    words = words_by_command.get(command, (degraded_cluster.NODE_B, "Cannot") if "events" in command else ())
+    words = words_by_command.get(command, (degraded_cluster.NODE_B, "Cannot") if command.endswith("events") else ())
     assert [word for word in words if word not in printed] == []
 
 
@@ -80,9 +80,9 @@ def test_piped_output_has_one_line_per_row_and_exact_times(hasys: Run) -> None:
 
 @pytest.mark.parametrize("width", [80], indirect=True)
 def test_events_and_history_show_exact_times_on_request(hasys: Run, width: int) -> None:
-    for command in ("events", "history"):
-        assert "2025-12-23T10:00:02.787Z" not in hasys(command).stdout
-        assert "2025-12-23T10:00:02.787Z" in hasys(command, "--exact").stdout
+    for command in (["events"], ["events", "--history"]):
+        assert "2025-12-23T10:00:02.787Z" not in hasys(*command).stdout
+        assert "2025-12-23T10:00:02.787Z" in hasys(*command, "--exact").stdout
 
 
 @pytest.mark.parametrize("width", [80], indirect=True)
