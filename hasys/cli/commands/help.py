@@ -40,7 +40,7 @@ def help_(ctx: click.Context, words: Sequence[str], show_all: bool, manual: bool
     elif listed:
         click.echo("\n".join(list_pages()))
     else:
-        print_page(query or "README")
+        print_page(query if words else "README")
 
 
 def _find_command(ctx: click.Context, words: Sequence[str]) -> click.Context | None:

@@ -127,7 +127,7 @@ def test_completion_prints_a_script_for_each_shell(hasys: Run, shell: str) -> No
     ("typed", "word"),
     [
         ("hasys sw", "switchover"), ("hasys config get virt", "virtualips"), ("hasys help sw", "switchover"),
-        ("hasys help member rem", "remove"),
+        ("hasys help node rem", "remove"),
     ],
 )  # fmt: skip
 def test_completion_knows_commands_and_kinds(typed: str, word: str) -> None:

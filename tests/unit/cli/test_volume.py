@@ -138,7 +138,7 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, simulated: Si
         return {**response, "plan": PLAN.to_json()} if step == "check" and node == "n1" else response
 
     VolumeSteps(simulated, respond)
-    other = hasys(*CREATE_ARGS[:2], "data", "-g", "new", "--mount", "/srv/db", "--disk", "/dev/sdc")
+    other = hasys(*CREATE_ARGS[:3], "data", "-g", "new", "--mount", "/srv/db", "--disk", "/dev/sdc")
     first_conflict = pattern("volume_plan.other_disk", node="n1", path="/dev/sdb1")
     assert has_message(other.stderr, "volume_workflow.partly_created", conflicts=re.compile(f"{first_conflict}.*"))
     assert hasys(*CREATE_ARGS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data").exit_code == 0

@@ -101,7 +101,7 @@ def _run(env: DisasterEnv, node: str, *argv: str) -> str:
     if not node:
         return ""
     result = env.run_command(node, *argv, timeout=400.0)
-    transcript = f"{node}# hasys {' '.join(argv[:2])}: exit {result.status}: {result.err.strip()} {result.out.strip()}"
+    transcript = f"{node}# hasys {' '.join(argv[:3])}: exit {result.status}: {result.err.strip()} {result.out.strip()}"
     env.command_log.append(f"{time.strftime('%H:%M:%S')} {transcript}")
     return transcript
 
