@@ -42,14 +42,16 @@ def test_d1_reverted_active_neither_serves_nor_overwrites_the_standby(tmp_path: 
             shutil.copyfile(disk.with_suffix(".snapshot"), disk)
         env.power_on(active)
         until(lambda: "connection:StandAlone" in env.drbd_states(active), SLOW_TIMEOUT, "the comparison", every=1.0)
-        env.hasys("maintenance", "off", "shop")
+        env.hasys("maintenance", "off", "shop", "--failover-only")
         wait_for_mount(env, standby)
         assert env.sh(standby, "cat /srv/shop/said") == "new"
         until(
             lambda: has_message(status_json(env), "replicated_volume.reverted", node=active), SLOW_TIMEOUT, "the status"
         )
 
-        env.hasys("data", "volume", "resolve", "data", "--victim", active, timeout=SLOW_TIMEOUT)
+        env.hasys(
+            "data", "volume", "resolve", "data", "--victim", active, "--save-to", "/run/aside", timeout=SLOW_TIMEOUT
+        )
         wait_for_redundancy(env)
         env.hasys("switchover", "shop", "--to", active, timeout=SLOW_TIMEOUT)
         assert env.sh(active, "cat /srv/shop/said") == "new"
