@@ -28,7 +28,7 @@ class Modules(build_py):
 
 
 class Extensions(build_ext):
-    """A build command that names the extension so that every Python loads it. Only 3.15 and later know its default."""
+    """A build command that leaves the processor out of the extension's name, which would be wrong in a cross build."""
 
     def get_ext_filename(self, fullname: str) -> str:
         return re.sub(r"\.abi3-[^/.]+\.so$", ".abi3.so", super().get_ext_filename(fullname))
@@ -65,5 +65,5 @@ setup(
         )
     ],
     cmdclass={"bdist_wheel": Wheel, "build_ext": Extensions, "build_py": Modules, "sdist": Sdist},
-    options={"bdist_wheel": {"py_limited_api": "cp311"}},
+    options={"bdist_wheel": {"py_limited_api": "cp315"}},
 )

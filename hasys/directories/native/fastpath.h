@@ -3,9 +3,8 @@
 #ifndef HASYS_FASTPATH_H
 #define HASYS_FASTPATH_H
 
-#define PY_SSIZE_T_CLEAN
 #ifndef Py_LIMITED_API
-#define Py_LIMITED_API 0x030B0000
+#define Py_LIMITED_API 0x030F0000
 #endif
 #include <Python.h>
 #include <stdint.h>
