@@ -159,6 +159,8 @@ def client(previous: Servers) -> Client:
     create_pair(previous, ["postgresql"], ["/srv/app"], profile="wan")
     previous.boot("n3", software=["postgresql-client-15"], installed=False)
     copy_packages(previous, *NODES)
+    for name in NODES:
+        previous.add_to_mirror(name, "restic")
     previous["n1"].run(CREATE_SERVICES)
     assert sh(previous, "n1", f"readlink {HOME}/bin/python").strip() == "/usr/bin/python3.11"
     for command in SETUP:
