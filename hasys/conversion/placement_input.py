@@ -9,6 +9,7 @@ from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.diverged_writes import explain_unresolved
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
+from hasys.api.schema.group_stop_time import group_stop_timeout
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
 from hasys.api.schema.kinds.ocf_resource import is_semisynchronous
 from hasys.api.schema.monitor_validation import covers_node
@@ -104,7 +105,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         drain=duration_field_seconds(spec.farm, "drain"),
         needs=tuple(spec.needs),
         rules=_rules_of(spec.placement),
-        stop_timeout=duration_field_seconds(failover, "stop_timeout"),
+        stop_timeout=group_stop_timeout(group, filter(None, map(unwrap_resource, members.values()))),
         limit=_failover_limit(failover.limit) if failover.HasField("limit") else None,
         failback=duration_field_seconds(failover.failback, "quiet") if failover.HasField("failback") else None,
         reboots=failover.reboot_failed_node,

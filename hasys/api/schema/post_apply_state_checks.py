@@ -3,8 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from hasys.api.schema.field_rules import Problem
-from hasys.api.schema.kinds import RESOURCES, Ref, Resource, ref_of, resource_kind, unwrap_resource
-from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.api.schema.kinds import RESOURCES, Ref, Resource, ref_of, unwrap_resource
 from hasys.api.schema.resource_claims import (
     StateReader,
     can_share_node,
@@ -41,24 +40,6 @@ class PendingState:
     def is_being_restored(self, name: str) -> bool:
         group = self.group(name)
         return group is not None and RESTORE_STAGE_LABEL in group.metadata.labels
-
-    def check_stop_fits_group(self, ref: Ref, resource: Resource) -> Iterator[Problem]:
-        """Refuse a new stop timeout that the group's default would cut short. A chosen limit may do that."""
-        group, read = self.group(ref.group), resource_kind(resource).stop_timeout
-        default = duration_field_seconds(pb.Failover(), "stop_timeout")
-        if group is None or read(resource) <= default or self.is_being_restored(ref.group):
-            return
-        stored = unwrap_resource(self.stored.get(ref) or pb.Object())
-        is_new = stored is None or read(stored) != read(resource)
-        if is_new and duration_field_seconds(group.spec.failover, "stop_timeout") == default:
-            message = msg(
-                "validation.stop_cut_off",
-                "allows {seconds:g} s for a stop, but the group kills its programs after {limit:g} s; raise "
-                "failover.stopTimeout of the group too",
-                seconds=read(resource),
-                limit=default,
-            )
-            yield "spec", message
 
     def objects(self, *kinds: str) -> Iterator[tuple[Ref, pb.Object]]:
         """Return the user-written objects of these kinds, sorted."""

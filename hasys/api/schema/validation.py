@@ -313,8 +313,6 @@ class _Validator:
         group = self._state.group(ref.group)
         for field, message in farm_expansion.check_resource_fits_mode(member, group) if group is not None else ():
             yield Fault(ref, field, message)
-        for field, message in self._state.check_stop_fits_group(ref, member):
-            yield Fault(ref, field, message)
         for field, message, *missing in resource_kind(member).check_in_state(ref, member, self._state):
             yield Fault(ref, field, message, missing_group=missing[0] if missing else "")
 

@@ -11,7 +11,9 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.data_holders import recorded_directory_holders
-from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
+from hasys.api.schema.group_stop_time import group_stop_timeout
+from hasys.api.schema.kinds import unwrap_resource
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.config import NodeCommand, NodeConfig
 from hasys.config.arbiter import NFS, SMB
 from hasys.config.state import shutdown_record
@@ -304,9 +306,10 @@ async def _held_groups_and_stop_timeout(cluster: Client, node: str) -> tuple[lis
     response = await cluster.list("Group")
     groups = [o.group for o in response.objects]
     local = [g for g in groups if node in (g.status.assignment.node, g.status.assignment.previous_node)]
-    longest = max(
-        ((seconds(g.spec.failover.stop_timeout) or 120.0) + _connection_drain_seconds(g) for g in local), default=0.0
-    )
+    longest = 0.0
+    for group in local:
+        resources = filter(None, map(unwrap_resource, (await cluster.list(group=group.metadata.name)).objects))
+        longest = max(longest, group_stop_timeout(group, resources) + _connection_drain_seconds(group))
     return sorted(g.metadata.name for g in local), longest
 
 

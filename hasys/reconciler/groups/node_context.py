@@ -5,8 +5,8 @@ from dataclasses import field
 
 from anyio.abc import TaskGroup
 
+from hasys.api.schema.group_stop_time import group_stop_timeout
 from hasys.api.schema.kinds import Resource
-from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.value_class import value_class
 from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
@@ -57,4 +57,4 @@ class NodeContext:
         return not (self.has_leader() or may_await_a_stop) and bool(awaited) and all(map(self.is_serving, awaited))
 
     def get_stop_timeout(self, group: str) -> float:
-        return duration_field_seconds(self.cache.groups.get(group, pb.Group()).spec.failover, "stop_timeout")
+        return group_stop_timeout(self.cache.groups.get(group, pb.Group()), self.cache.resources(group).values())

@@ -15,7 +15,7 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.adoption_records import adoption_phase, must_filter_addresses, progress_of
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.post_lease_stop_time import max_unmount_timeout
-from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, timing_of
+from hasys.api.schema.protobuf_time_conversion import timing_of
 from hasys.api.schema.restart_plan import plan_restart
 from hasys.guard.fence_plan_entries import AnyAddress
 from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
@@ -345,7 +345,7 @@ class GroupReconciler:
                 msg("agent.restart_suspended", "restarts are suspended for maintenance or a package upgrade")
             )
         plan = plan_restart(self.name, (runner.resource for runner in self._runners.values()), only)
-        stop_timeout = duration_field_seconds(context.cache.groups[self.name].spec.failover, "stop_timeout")
+        stop_timeout = context.get_stop_timeout(self.name)
         self._restart = InPlaceRestart(plan, self._runners, stop_timeout, is_current, lambda: context.wake(self.name))
         try:
             context.wake(self.name)

@@ -28,6 +28,14 @@ def _format_command(application: pb.Application) -> str:
     return format_argv(spec.run.command if spec.HasField("run") else spec.start.command)
 
 
+def _stop_timeout(application: pb.Application) -> float:
+    """Without a stop script, a program that detaches gets the default of ``run``."""
+    spec = application.spec
+    if spec.HasField("stop"):
+        return duration_field_seconds(spec.stop, "timeout")
+    return duration_field_seconds(spec.run, "stop_timeout")
+
+
 def _check_spec(application: pb.Application) -> Iterator[tuple[str, str]]:
     # Without that script, the process that retries a thaw would pass for the program.
     if application.spec.HasField("quiesce") and not application.spec.HasField("status"):
@@ -63,9 +71,7 @@ KIND = ResourceKind[pb.Application](
     editable=("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", "checkInterval", "restart"),
     check_spec=_check_spec,
     check_in_state=check_start_is_fenced,
-    stop_timeout=lambda resource: max(
-        duration_field_seconds(resource.spec.run, "stop_timeout"), duration_field_seconds(resource.spec.stop, "timeout")
-    ),
+    stop_timeout=_stop_timeout,
     start_duration=_start_duration,
     quiesce=lambda resource: resource.spec.quiesce if resource.spec.HasField("quiesce") else None,
     drill=lambda resource: resource.spec.drill if resource.spec.HasField("drill") else None,

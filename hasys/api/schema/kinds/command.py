@@ -30,6 +30,7 @@ KIND = ResourceKind[pb.CommandStep](
     aliases=("cmd", "cmds"),
     message=pb.CommandStep,
     editable=("run.timeout", "undo.timeout", "standby.timeout", "fault.timeout"),
+    stop_timeout=lambda step: duration_field_seconds(step.spec.undo, "timeout") if step.spec.HasField("undo") else 0.0,
     start_duration=_start_duration,
     check_spec=_check_spec,
     can_freeze=lambda command: not command.spec.HasField("standby"),  # Its programs run outside the fence.

@@ -187,7 +187,9 @@ def _find_notes(resource: pb.OcfResource, group: pb.Group | None) -> Iterator[st
             "promotable.hidden_restart", "set the parameter binary to the server, because mysqld_safe hides a crash"
         )
     stop_timeout = duration_field_seconds(resource.spec.timeouts, "stop")
-    if group is not None and stop_timeout > (limit := duration_field_seconds(group.spec.failover, "stop_timeout")):
+    default = duration_field_seconds(pb.Failover(), "stop_timeout")  # It grows with the limits of the resources.
+    limit = default if group is None else duration_field_seconds(group.spec.failover, "stop_timeout")
+    if limit != default and stop_timeout > limit:
         yield msg(
             "ocf.stop_timeout_too_long",
             "timeouts.stop exceeds the {seconds:g} s after which the group is fenced; raise its failover.stopTimeout",
@@ -219,6 +221,7 @@ KIND = ResourceKind[pb.OcfResource](
     message=pb.OcfResource,
     describe_salvage=_describe_salvage,
     check_spec=_check_spec,
+    stop_timeout=lambda resource: duration_field_seconds(resource.spec.timeouts, "stop"),
     check_in_state=_check_against_state,
     find_notes=_find_notes,
     credential_files=lambda resource: (resource.spec.secret_file,),
