@@ -74,7 +74,7 @@ class GuardReporter(ChangeSender):
         history, event = self._history, self._build_quorum_override_event(await self._record_split_brain(report))
         start_id = f"{event.id}-start"
         start = await history.describe_takeover(report, start_id) if history is not None else None
-        if start is not None or report.adopted or compat.says_adopted(report.cause):
+        if start is not None or report.adopted:
             event.type, event.internal = event_catalog.Severity.NORMAL.value, True
         if start is None:
             return [event]
@@ -86,7 +86,7 @@ class GuardReporter(ChangeSender):
         """Write a split-brain record for an override that ended without being adopted, and add its path to the
         report.
         """
-        if report.begun or self._recorder is None or report.adopted:
+        if report.begun or self._recorder is None or report.adopted or compat.says_adopted(report.cause):
             return report
         path = self._recorder.path_for(report)
         try:
