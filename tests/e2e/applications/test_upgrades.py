@@ -122,7 +122,7 @@ def test_upgrades_of_an_application_with_mariadb(images: Images) -> None:
         office.wait_success("n2", "systemctl is-active ledger")
         assert ledger.version("n2") == "3"
         office["n1"].power_on()
-        office.wait_success("n2", "hasys doctor diff app --json | grep 'migrate the data again'")
+        office.wait_success("n2", "hasys doctor diff app -o json | grep 'migrate the data again'")
         office.sh("n2", "hasys doctor diff app --accept package:ledger")
         office.wait_redundant("app")
         office.sh("n2", "hasys events --limit 200 | grep -A2 Package; journalctl -t hasys-packages -o cat | tail -50")

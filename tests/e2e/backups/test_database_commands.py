@@ -200,5 +200,5 @@ def test_a_database_and_a_directory_share_an_encrypted_bucket(cluster: Cluster) 
     assert sql(cluster, "select n from t") == "1"
     assert "upload" in cluster.machine("n1").run("ls", "/srv").split()
 
-    run(cluster, "data backup db --off --yes")
+    run(cluster, "data backup db --disable --yes")
     assert has_message(run(cluster, "data backups db", status=1), "data_backup.not_set_up")

@@ -147,7 +147,7 @@ def _manager(installation: Installation) -> Iterator[tuple[str, ssl.SSLContext]]
 
 def test_version_and_manual(installation: Installation) -> None:
     assert installation.hasys("version").splitlines()[0] == f"hasys {installation.version}"
-    assert "## Upgrade hasys" in installation.hasys("help", "--manual", "upgrade")
+    assert "## Upgrade hasys" in installation.hasys("help", "--manual", "maintenance")
     assert "hasys renew" in installation.hasys("help", "upgrade-and-rollback")
     assert "VirtualIP" in installation.hasys("help", "--manual", "examples/web.yaml")
 

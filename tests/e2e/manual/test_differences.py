@@ -29,7 +29,7 @@ REPORT_SECONDS = 60
 
 def _severities(servers: Servers, group: str) -> dict[str, str]:
     """Return the severity of each difference by its key."""
-    response = json.loads(servers["n1"].run(f"hasys doctor diff {group} --json").output)
+    response = json.loads(servers["n1"].run(f"hasys doctor diff {group} -o json").output)
     return {item["key"]: item["severity"] for item in response["differences"]}
 
 
@@ -130,7 +130,7 @@ def test_identical_servers_report_nothing_and_planted_differences_are_reported(s
     _install_services(servers)
 
     def is_compared(group: str) -> bool:
-        response = json.loads(servers["n1"].run(f"hasys doctor diff {group} --json").output)
+        response = json.loads(servers["n1"].run(f"hasys doctor diff {group} -o json").output)
         return bool(response["compared"] and not response["unreported"])
 
     for group in GROUPS:

@@ -177,7 +177,7 @@ def test_standalone_mode_survives_a_power_loss_and_is_undone() -> None:
             assert " -m hasys" not in machine.run("ps", "-eo", "args")
             assert "hasys" not in machine.run("nft", "list", "tables")
         assert has_message(services.run(node, "status", 3), "standalone.active")
-        services.run(node, f"support {lab.record.data}/help.tar.gz")
+        services.run(node, f"doctor support {lab.record.data}/help.tar.gz")
         with tarfile.open(lab.record.data / "help.tar.gz") as archive:
             assert f"help/{node}/local/standalone.json" in archive.getnames()
 
@@ -202,7 +202,7 @@ def test_standalone_writes_are_quarantined_if_the_other_server_has_served() -> N
         assert has_message(services.run("n1", "recover --standalone --undo --yes", 1), "standalone.others_win")
         services.run("n1", "recover --standalone --undo --yes --accept-loss")
         services.wait_for_standby("n1")
-        listing = services.run("n1", f"quarantine list -o json --config {cluster.folder}/n1/node.yaml")
+        listing = services.run("n1", f"data quarantine list -o json --config {cluster.folder}/n1/node.yaml")
         assert {entry["group"] for entry in json.loads(listing)} == {"shop", "db"}
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.e2e.randomized.lifecycle.world import World
 
 _COMMANDS = (
-    "status", "status -o json", "node list", "directory status", "config get postgresqls -o yaml", "events --limit 300",
+    "status", "status -o json", "node list", "data status", "config get postgresqls -o yaml", "events --limit 300",
 )  # fmt: skip
 
 
