@@ -27,6 +27,7 @@ def activate(version: Path) -> None:
     launcher = version.parents[1] / LAUNCHER
     launcher.parent.mkdir(exist_ok=True)
     (version / _ACTIVATED).touch()
+    sync_directory(version)  # The package deletes a directory without the marker, even if the launcher starts it.
     for name in (*(name for name in _PROGRAMS if (version / "bin" / name).exists()), launcher.name):
         script = f'#!/bin/sh\nexec {shlex.quote(str(version / "bin" / name))} "$@"\n'
         _replace(launcher.with_name(name), script)
@@ -37,7 +38,8 @@ def activate(version: Path) -> None:
 def _replace(path: Path, script: str) -> None:
     """Replace a link itself, and never the system's Python to which it leads."""
     new = path.with_name(f".{path.name}.new")
-    replace_file(new, script.encode(), _EXECUTABLE_MODE)
+    # With the SELinux label of a library, which it would inherit, systemd would not start it as a program.
+    replace_file(new, script.encode(), _EXECUTABLE_MODE, policy_label=True)
     new.replace(path)
     sync_directory(path.parent)
 

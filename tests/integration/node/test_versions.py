@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.guard import softdog
+from hasys.linux import selinux
 from hasys.node.installation import unit_files, versions
 from hasys.util import installation
 
@@ -50,6 +51,15 @@ def test_process_and_its_children_keep_their_version_until_they_exit(home: Path)
         assert old.communicate()[0] == f"{first}\n"
     assert remaining(home) == {"3"}
     assert subprocess.check_output([home / "bin/python", "-c", CHILD_PREFIX], text=True) == f"{third}\n"
+
+
+def test_launcher_gets_the_selinux_label_of_a_program(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    labels = {}
+    monkeypatch.setattr(selinux, "mode", lambda: "enforcing")
+    monkeypatch.setattr(selinux, "default_label", lambda path, file_mode: f"{path.parent.name}_t")
+    monkeypatch.setattr(selinux, "set_label", lambda path, label: labels.update({path.stat().st_ino: label}))
+    install(home, "1")
+    assert labels[(home / "bin/python").stat().st_ino] == "bin_t"
 
 
 def test_environment_that_was_never_current_is_kept(home: Path) -> None:
