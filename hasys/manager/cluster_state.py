@@ -22,7 +22,7 @@ from hasys.api.schema.visibility import Visibility
 from hasys.manager.last_failovers import LastFailovers
 from hasys.manager.seen_events import SeenEvents
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.cluster_level import BASE_LEVEL
+from hasys.model.cluster_level import BASE_LEVEL, HIDDEN_ENVIRONMENT
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
 from hasys.model.placement_records import NodeState
@@ -351,8 +351,10 @@ class ClusterState:
 
         The filter refers to no changing state, so another thread can use it.
         """
+        levels = (obj.cluster.status.level for ref, obj in self._objects.items() if ref.kind == "Cluster")
+        hides = next(levels, HIDDEN_ENVIRONMENT) >= HIDDEN_ENVIRONMENT
         if can_see(pb.GroupNews()):
-            return Visibility(lambda group: True)
+            return Visibility(lambda group: True, hides_environment=hides)
         views, stored = self.group_views(), dict(self._objects)
         names = {*self._groups, *self._deleted_groups, *deleted_groups}
         names.update(ref.name for ref in stored if ref.kind == "Group")
@@ -364,7 +366,7 @@ class ClusterState:
                 for members in (view.resources, view.monitors):
                     yield from (objects.Metadata(name=member.name, group=view.name) for member in members)
 
-        return Visibility(lambda group: farm_of(group) in visible, lambda: names, list_members)
+        return Visibility(lambda group: farm_of(group) in visible, lambda: names, list_members, hides_environment=hides)
 
     def ceiling_of(self, manager: str) -> str:
         """Return the highest role that a user has through the named manager, or "" if that is not known."""

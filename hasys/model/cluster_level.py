@@ -25,6 +25,8 @@ Stored data can have a lower level. The first leader raises that.
 
 REPLICA_COMPARISON = 36
 """Replicas report how far their data reaches, which shows a node that was reverted to a snapshot."""
+HIDDEN_ENVIRONMENT = 36
+"""The leader replaces the placeholder of a hidden environment variable by the stored value."""
 
 HIGHEST_FEATURE_LEVEL = REPLICA_COMPARISON
 """The highest level of a feature in this module."""

@@ -18,6 +18,7 @@ from hasys.api.schema import (
 )
 from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.errors import Fault
+from hasys.api.schema.hidden_environment import check_no_placeholder
 from hasys.api.schema.kinds import (
     KINDS,
     MEMBER_KINDS,
@@ -177,6 +178,7 @@ class _Validator:
     # ------------------------------------------------------------ checks against other objects
     def _check_against_state(self, ref: Ref, obj: pb.Object) -> Iterator[Fault]:
         message, old = unwrap(obj), self._view.get(ref)
+        yield from (Fault(ref, field, error) for field, error in check_no_placeholder(obj))
         if old is not None and not isinstance(message, pb.Event):
             hint = (
                 msg("validation.rename_hint", ", or rename the new object and apply with --prune") if ref.group else ""

@@ -12,6 +12,7 @@ from typing import Any
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 
+from hasys.api.schema.hidden_environment import ENVIRONMENT_FIELD, hide_in_previous_manifest, hide_values
 from hasys.api.schema.kinds import group_of
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import CODES_FIELD, get_prose, prose_fields, set_prose, transform_texts
@@ -41,6 +42,8 @@ class Visibility:
     actor: str | None = None
     """The user's name in operations."""
     is_own_access: Callable[[pb.Access], bool] = lambda access: False
+    hides_environment: bool = True
+    """False while a member of 0.6.0 may lead, which would store the placeholders that an editor writes back."""
 
     @cached_property
     def sees_all_groups(self) -> bool:
@@ -110,6 +113,8 @@ class Visibility:
                 message.ClearField(name)
                 is_changed = True
                 continue
+            if name == plan.environment and self.hides_environment:
+                hide_values(value)
             if name in plan.keyed:
                 is_changed |= self._remove_entries(
                     value, self.can_view if plan.keyed[name] else self._uids.__contains__
@@ -144,6 +149,8 @@ class Visibility:
 
     def _redact_event(self, event: pb.Event) -> None:
         hide_command(event)
+        if self.hides_environment:
+            hide_in_previous_manifest(event)
         if self.sees_all_groups or not (_is_shared(event) or event.reason in JOINT_REASONS):
             return
         event.ClearField("before")
@@ -200,10 +207,12 @@ class _Plan:
     texts: dict[str, bool] = field(default_factory=dict)
     """For each text field, whether it can be about any group."""
     children: dict[str, _Plan] = field(default_factory=dict)
+    environment: str = ""
+    """The field with environment variables, if the message has one."""
 
     @property
     def has_field_rules(self) -> bool:
-        return bool(self.hidden or self.keyed or self.texts or self.children)
+        return bool(self.hidden or self.keyed or self.texts or self.children or self.environment)
 
 
 @cache
@@ -220,6 +229,8 @@ def _plan(descriptor: Descriptor, sees_all_groups: bool, is_whole: bool) -> _Pla
     for entry in descriptor.fields:
         if entry.name not in visible:
             plan.hidden.add(entry.name)
+        elif entry.name == ENVIRONMENT_FIELD:
+            plan.environment = entry.name
         elif (child_type := nested_type(entry)) is not None:
             child = _plan(child_type, sees_all_groups, is_whole)
             has_hidden_entries = entry.is_repeated and not sees_all_groups

@@ -10,7 +10,8 @@ from collections.abc import Collection, Iterator, Mapping
 
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.group_backups import with_stored_settings
-from hasys.api.schema.kinds import RESOURCES, Ref, ref_of
+from hasys.api.schema.hidden_environment import keep_stored_values
+from hasys.api.schema.kinds import RESOURCES, Ref, copy_object, ref_of
 from hasys.api.schema.render import to_json
 from hasys.api.schema.user_roles import Permissions
 from hasys.api.server.config_audit_events import flatten
@@ -47,7 +48,8 @@ def check_editor_changes(
 
     ``permission_labels`` are the label keys through which an Access grants a role.
     """
-    ref, obj = ref_of(obj), with_stored_settings(obj, old)
+    ref, obj = ref_of(obj), copy_object(with_stored_settings(obj, old))
+    keep_stored_values(obj, old)
     after, before = to_json(obj, status=False), to_json(old, status=False) if old is not None else {}
     new, stored = dict(flatten(after.get("spec", {}), "")), dict(flatten(before.get("spec", {}), ""))
     for field in dict.fromkeys((*new, *stored)):

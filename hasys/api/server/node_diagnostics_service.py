@@ -22,6 +22,7 @@ from hasys.api.client.connection import wait_for_connection
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.api.client.tunnel import Tunnel
 from hasys.api.schema.errors import Denied, Invalid, from_status, to_status
+from hasys.api.schema.hidden_environment import keep_stored_values
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.call_context import CallContext, RpcMethod
@@ -149,6 +150,7 @@ class NodesService:
         stored = self._machine.get(Ref("Monitor", request.group, request.name))
         if request.HasField("spec"):
             monitor = requested_monitor(request)
+            keep_stored_values(monitor, stored)
             if faults := check_objects([monitor], self._machine):
                 raise Invalid(faults)
         elif stored is None:

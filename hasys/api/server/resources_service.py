@@ -11,6 +11,7 @@ from hasys.api.schema.deletion_checks import check_deletion, check_no_restore
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
 from hasys.api.schema.event_filter import compile_filter, parse_cursor
 from hasys.api.schema.field_rules import fill_defaults
+from hasys.api.schema.hidden_environment import keep_stored_values
 from hasys.api.schema.kinds import KINDS, Ref, group_of, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
@@ -207,6 +208,7 @@ class ResourcesService:
         for obj in request.objects:
             if obj.WhichOneof("kind"):  # Validation reports an empty object.
                 require_changeable(ref_of(obj), self._machine)
+                keep_stored_values(obj, self._machine.get(ref_of(obj)))
             if obj.HasField("group") and adoption is not None:
                 obj.group.status.adoption.CopyFrom(adoption)
             elif obj.group.status.HasField("adoption"):

@@ -1,7 +1,8 @@
 """Filter responses and errors so that a user sees only what concerns their groups.
 
-A user with a role in all groups sees everything except the commands that root ran. Only administrators see those, and
-their responses are not filtered. :mod:`hasys.api.schema.visibility` has the rules.
+A user with a role in all groups sees everything except the commands that root ran and the values of environment
+variables. Only administrators see those, and their responses are not filtered.
+:mod:`hasys.api.schema.visibility` has the rules.
 """
 
 import asyncio
@@ -20,6 +21,7 @@ from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_use
 from hasys.api.schema.visibility import Visibility
 from hasys.api.schema.visible_fields import VISIBLE_FIELDS, WHOLE_MESSAGES
 from hasys.api.server.status_service import SLICE_SECONDS
+from hasys.model.cluster_level import HIDDEN_ENVIRONMENT
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound
 from hasys.store.state_machine import ClusterStateMachine
@@ -135,6 +137,7 @@ class ResponseFilter:
             lambda: (metadata(obj) for group in list_groups() for obj in machine.members_of(group).values()),
             self.caller.actor,
             lambda access: user is not None and access_applies_to_user(access, user.name, user.groups),
+            hides_environment=machine.cluster_level >= HIDDEN_ENVIRONMENT,
         )
 
 

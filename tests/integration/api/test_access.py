@@ -17,7 +17,7 @@ from hasys.api.client.caller_certificate_identity import CERTIFICATE_KEY, FORWAR
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity
 from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.errors import Denied, ElevationRequired, Invalid, Relist
-from hasys.api.schema.kinds import KINDS, Ref
+from hasys.api.schema.kinds import KINDS, Ref, ref_of
 from hasys.api.schema.user_roles import Role, manager_administrators_group
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.authorization import Authorizer
@@ -820,3 +820,40 @@ async def test_offer_is_denied_to_a_certificate_that_only_has_the_name_of_a_node
     client = await cluster.client("admin", "n2", "n1")
     with pytest.raises(Denied):
         await client.call("/hasys.v1.Nodes/ReadOffer", api.ReadOfferRequest(offer="one"), api.ReadOfferResponse, 5.0)
+
+
+@pytest.mark.parametrize(
+    ("field", "spec"),
+    [
+        ("application", {"run": {"command": ["shop"], "env": {"DSN": "s3cret"}}}),
+        ("command", {"run": {"command": ["up"]}, "undo": {"command": ["down"], "env": {"DSN": "s3cret"}}}),
+        ("database", {"start": ["up"], "stop": ["down"], "env": {"DSN": "s3cret"}}),
+        ("monitor", {"script": {"command": ["check"], "env": {"DSN": "s3cret"}}}),
+    ],
+)
+async def test_environment_is_hidden_and_its_placeholder_is_never_stored(
+    two_groups: Cluster, field: str, spec: dict[str, Any]
+) -> None:
+    admin = await two_groups.client()
+    original = pb.Object(**{field: {"metadata": {"name": "shop", "group": "web"}, "spec": spec}})
+    await admin.apply([original, access("kim", Role.EDITOR, "web")])
+    kim, kind = (await enroll_manager(two_groups, Role.EDITOR)).on_behalf("kim"), ref_of(original).kind
+
+    async def previous_manifest() -> str:
+        events = [obj.event for obj in (await kim.list("Event")).objects if obj.event.before]
+        return max(events, key=lambda event: event.metadata.resource_version).before
+
+    export = await kim.get(kind, "shop", "web")
+    getattr(export, field).metadata.labels["note"] = "edited"
+    await kim.apply([export])
+    assert "s3cret" in str(await admin.get(kind, "shop", "web"))
+    assert '"DSN":"(hidden)"' in await previous_manifest()
+    assert "s3cret" not in f"{export} {await kim.list()} {await kim.list('Event')}"
+
+    await admin.apply([pb.Object.FromString(original.SerializeToString().replace(b"s3cret", b"change"))])
+    assert '"DSN":"(hidden earlier value)"' in await previous_manifest()
+
+    getattr(export, field).metadata.CopyFrom(pb.Metadata(name="copy", group="web"))
+    with pytest.raises(Invalid) as raised:
+        await admin.apply([export])
+    assert str(raised.value).endswith("env.DSN: " + english("validation.hidden_value"))
