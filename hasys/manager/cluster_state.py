@@ -373,11 +373,6 @@ class ClusterState:
         obj = self._objects.get(Ref("Manager", "", manager))
         return "" if obj is None else str(Role(obj.manager.spec.ceiling))
 
-    def may_grant_role_to(self, user_name: str) -> bool:
-        """Return whether an Access names the user, or the cluster's objects have yet to be read."""
-        accesses = (item.access for ref, item in self._objects.items() if ref.kind == "Access")
-        return not self.has_objects or any(access_applies_to_user(access, user_name) for access in accesses)
-
     def user_groups_with_permissions(self, directory_groups: Iterable[str]) -> list[str]:
         """Return the directory groups that have permissions in this cluster. A user may be in hundreds of others."""
         accesses = [item.access for ref, item in self._objects.items() if ref.kind == "Access"]

@@ -129,12 +129,8 @@ class Manager:
         notifications = Notifications(
             self.dispatcher, clusters, accounts, visible_groups_predicate, can_operate, notifiers.statuses
         )
-        door = Door(
-            accounts, sessions, self.second_factors, sign_on, guest,
-            is_granted=lambda name: any(cluster.state.may_grant_role_to(name) for cluster in clusters),
-        )  # fmt: skip
         self.methods = build_method_table(
-            service_methods(door, AccessLevel.ANONYMOUS),
+            service_methods(Door(accounts, sessions, self.second_factors, sign_on, guest), AccessLevel.ANONYMOUS),
             service_methods(
                 Notifiers(notifiers, coordinator, self._notifications, clusters),
                 AccessLevel.ANONYMOUS,

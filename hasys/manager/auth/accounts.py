@@ -59,8 +59,6 @@ class NameTrust(Enum):
     TRUSTED = auto()
     EDITABLE = auto()
     """The user may have chosen the name."""
-    GRANTED = auto()
-    """In addition, a cluster grants a role to that name."""
     SHARED = auto()
     """In addition, the name may be that of an LDAP user."""
 
@@ -412,9 +410,9 @@ def _bind_to_subject(connection: sa.Connection, name: str, identity: ExternalIde
 def _may_take_name(connection: sa.Connection, name: str, trust: NameTrust) -> bool:
     if trust in (NameTrust.TRUSTED, NameTrust.SHARED):
         return trust is NameTrust.TRUSTED
-    account = connection.execute(sa.select(USERS.c.seen).where(USERS.c.name == name)).first()
+    # A new account would gain every role that is ever granted to its name.
     # Without a password or LDAP, an earlier login was one through OpenID Connect.
-    return trust is NameTrust.EDITABLE if account is None else account.seen is not None
+    return connection.execute(sa.select(USERS.c.seen).where(USERS.c.name == name)).scalar() is not None
 
 
 def _require_unlocked(user: User) -> User:

@@ -3,7 +3,6 @@
 import hashlib
 import hmac
 import math
-from collections.abc import Callable
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
@@ -58,13 +57,10 @@ class Door:
         factors: SecondFactorStore,
         sign_on: SingleSignOn,
         guest: tuple[str, str] = ("", ""),
-        *,
-        is_granted: Callable[[str], bool],
     ) -> None:
         """Create the service. ``guest`` is the user name and token of a reusable link that logs in without a
-        password. ``is_granted`` returns whether a cluster may grant a role to a user name.
+        password.
         """
-        self._is_granted = is_granted
         self._accounts = accounts
         self._sessions = sessions
         self._factors = factors
@@ -145,7 +141,7 @@ class Door:
         if request.confirm:
             return await self._confirm_identity(identity, requester)
         async with self._audit.recording_failure(identity.name, requester.address):
-            user = await self._accounts.admit_external_user(identity, self._judge_name(identity))
+            user = await self._accounts.admit_external_user(identity, self._judge_name())
         self._sign_on.warnings.pop(user.name, None)
         if identity.warning:
             self._sign_on.warnings[user.name] = identity.warning
@@ -154,13 +150,11 @@ class Door:
         action = msg("audit.login_sso", "logged in by single sign-on")
         return await self._start_session(user, requester, action, confirmed_seconds, oidc=True)
 
-    def _judge_name(self, identity: ExternalIdentity) -> NameTrust:
+    def _judge_name(self) -> NameTrust:
         settings = self._sign_on.settings()
         if settings.openid and settings.openid.name:
             return NameTrust.TRUSTED
-        if settings.ldap:
-            return NameTrust.SHARED
-        return NameTrust.GRANTED if self._is_granted(identity.name.strip()) else NameTrust.EDITABLE
+        return NameTrust.SHARED if settings.ldap else NameTrust.EDITABLE
 
     async def _confirm_identity(self, identity: ExternalIdentity, requester: Requester) -> pb.Visitor:
         """Mark the current session as recently authenticated after its user logged in at the provider again."""
@@ -180,7 +174,7 @@ class Door:
                     "the identity provider did not ask for your credentials; log out there and try again",
                 )
             )
-        user = await self._accounts.admit_external_user(identity, self._judge_name(identity))
+        user = await self._accounts.admit_external_user(identity, self._judge_name())
         self._sessions.confirm(requester.session)
         await self._accounts.audit(
             user.name, msg("audit.confirmed_by_sso", "confirmed their identity by single sign-on"), requester.address

@@ -24,7 +24,9 @@ def issuer() -> Iterator[str]:
 @pytest.fixture
 def admin_link(tmp_path: Path, issuer: str) -> Iterator[str]:
     """Start a new manager and yield the setup link of its first administrator."""
-    (tmp_path / "sign-on.yaml").write_text(f"openid: {{issuer: '{issuer}', client: hasys, secret: s, title: Plant}}")
+    (tmp_path / "sign-on.yaml").write_text(
+        f"openid: {{issuer: '{issuer}', client: hasys, secret: s, title: Plant, name: preferred_username}}"
+    )
     address = f"127.0.0.1:{free_port()}"
     command = [Path(sys.executable).with_name("hasys"), "manager", "run", "--data", tmp_path, "--listen", address]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as manager:

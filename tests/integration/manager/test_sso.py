@@ -66,7 +66,9 @@ def issuer() -> Iterator[str]:
 @pytest.fixture
 def sso_file(tmp_path: Path, issuer: str) -> Path:
     path = tmp_path / "sign-on.yaml"
-    path.write_text(f"openid: {{issuer: '{issuer}', client: hasys, secret: s3, title: Plant login}}")
+    path.write_text(
+        f"openid: {{issuer: '{issuer}', client: hasys, secret: s3, title: Plant login, name: preferred_username}}"
+    )
     return path
 
 
@@ -81,18 +83,11 @@ def sessions(database: Database, clock: FakeClock) -> SessionStore:
 
 
 @pytest.fixture
-def granted() -> set[str]:
-    """The names to which a cluster grants a role."""
-    return set()
-
-
-@pytest.fixture
 def login_service(
-    database: Database, accounts: AccountStore, sessions: SessionStore, sso_file: Path, clock: FakeClock,
-    granted: set[str],
-) -> Door:  # fmt: skip
+    database: Database, accounts: AccountStore, sessions: SessionStore, sso_file: Path, clock: FakeClock
+) -> Door:
     factors = SecondFactorStore(database, SecretCipher(sso_file.with_name("key")), clock, clock)
-    return Door(accounts, sessions, factors, SingleSignOn(sso_file, clock), is_granted=granted.__contains__)
+    return Door(accounts, sessions, factors, SingleSignOn(sso_file, clock))
 
 
 def _write(path: Path, text: str) -> None:
@@ -268,15 +263,13 @@ async def test_oidc_account_is_reserved_for_its_first_subject(
     assert (await accounts.admit_external_user(ExternalIdentity("kim", provider="other", subject="3"))).name == "kim"
 
 
-@pytest.mark.parametrize("owner", ["a role", "an invitation", "LDAP"])
+@pytest.mark.parametrize("owner", ["a later role", "an invitation", "LDAP"])
 async def test_editable_claim_cannot_take_a_name_that_may_mean_someone_else(
-    login_service: Door, accounts: AccountStore, sso_file: Path, issuer: str, granted: set[str], owner: str
+    login_service: Door, accounts: AccountStore, sso_file: Path, issuer: str, owner: str
 ) -> None:
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "root", "horse battery")
     ldap = "ldap: {server: 'ldap://127.0.0.1', user: 'uid={name}', base: dc=example}" if owner == "LDAP" else ""
-    if owner == "a role":
-        granted.add("kim")
-    elif owner == "an invitation":
+    if owner == "an invitation":
         await accounts.put(User("kim", administrator=True))
     _write(sso_file, f"openid: {{issuer: '{issuer}', client: hasys, secret: s3}}\n{ldap}")
     users = await accounts.list_users()
@@ -288,15 +281,15 @@ async def test_editable_claim_cannot_take_a_name_that_may_mean_someone_else(
 
 
 @pytest.mark.parametrize("is_reserved", [True, False])
-async def test_oidc_user_keeps_an_account_that_has_gained_a_role(
-    login_service: Door, accounts: AccountStore, sessions: SessionStore, granted: set[str], is_reserved: bool
+async def test_oidc_user_keeps_an_earlier_account_without_a_trusted_claim(
+    login_service: Door, accounts: AccountStore, sessions: SessionStore, sso_file: Path, is_reserved: bool
 ) -> None:
     if is_reserved:
         await login_service.signed(await log_in_at_provider(login_service), Requester("here"))
     else:  # Version 0.6 recorded no subject.
         await accounts.admit_external_user(ExternalIdentity("kim"))
         await sessions.create("kim", "here", "")
-    granted.add("kim")
+    _write(sso_file, sso_file.read_text().replace(", name: preferred_username", ""))
     assert (await login_service.signed(await log_in_at_provider(login_service), Requester("here"))).name == "kim"
 
 
