@@ -282,14 +282,14 @@ async def test_editable_claim_cannot_take_a_name_that_may_mean_someone_else(
 
 @pytest.mark.parametrize("is_reserved", [True, False])
 async def test_oidc_user_keeps_an_earlier_account_without_a_trusted_claim(
-    login_service: Door, accounts: AccountStore, sessions: SessionStore, sso_file: Path, is_reserved: bool
+    login_service: Door, accounts: AccountStore, sessions: SessionStore, sso_file: Path, issuer: str, is_reserved: bool
 ) -> None:
     if is_reserved:
         await login_service.signed(await log_in_at_provider(login_service), Requester("here"))
     else:  # Version 0.6 recorded no subject.
         await accounts.admit_external_user(ExternalIdentity("kim"))
         await sessions.create("kim", "here", "")
-    _write(sso_file, sso_file.read_text().replace(", name: preferred_username", ""))
+    _write(sso_file, f"openid: {{issuer: '{issuer}', client: hasys, secret: s3}}")
     assert (await login_service.signed(await log_in_at_provider(login_service), Requester("here"))).name == "kim"
 
 
