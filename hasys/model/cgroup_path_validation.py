@@ -23,12 +23,16 @@ _OTHER_START = re.compile(
 )
 
 
+def strip_comments(script: str) -> str:
+    return _COMMENT.sub("", script)
+
+
 def find_delegated_start(script: str, *, is_any_manager: bool = False) -> str:
     """Return the command by which a script has Docker or libvirt start a program, such as ``docker start``, or "".
 
     ``is_any_manager`` adds the commands that are just as likely to start a mere helper, such as ``systemctl start``.
     """
-    text = _COMMENT.sub("", script)
+    text = strip_comments(script)
     match = _GUEST_START.search(text) or (_OTHER_START.search(text) if is_any_manager else None)
     return f"{match[1]} {match[2]}" if match else ""
 

@@ -11,7 +11,7 @@ import anyio
 
 from hasys.linux.cgroup import mount_point, parse_membership
 from hasys.linux.procfs import read_value
-from hasys.model.cgroup_path_validation import find_delegated_start
+from hasys.model.cgroup_path_validation import find_delegated_start, strip_comments
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.value_class import value_class
 from hasys.resources.application.cgroup import Cgroup, find_mount
@@ -24,6 +24,18 @@ from hasys.util.files import read_regular
 PROC = Path("/proc")
 MAX_LISTED = 3
 MAX_SCRIPT_BYTES = 256 << 10
+MAX_NESTED_SCRIPTS = 32
+_SYSTEM_DIRECTORIES = (
+    "/bin/",
+    "/sbin/",
+    "/lib/",
+    "/usr/bin/",
+    "/usr/sbin/",
+    "/usr/lib",
+    "/usr/share/",
+    "/etc/init.d/",
+    "/etc/rc.d/",
+)
 NODE_CGROUP_PATTERN = "/hasys.*"
 """The cgroups that some guard fences: this node's, or those of another node on this machine with a group of the same
 name.
@@ -41,11 +53,18 @@ class Escape:
     """Whether the group must not count on a fence. A resource may just as well have no processes at all."""
 
 
-def find_escape(instance: ResourceInstance, cgroup: Cgroup, pipe: Path, command: CommandSpec | None = None) -> Escape:
+def find_escape(
+    instance: ResourceInstance,
+    cgroup: Cgroup,
+    pipe: Path,
+    command: CommandSpec | None = None,
+    needs_process: bool = False,
+) -> Escape:
     """Look for the processes that ``command`` has started outside the cgroup. The call blocks.
 
     Processes are recognized by what they inherit: the environment that hasys sets, or the output ``pipe``. A process
-    that a daemon starts on request inherits neither, so only the command can reveal it.
+    that a daemon starts on request inherits neither, so only the command can reveal it, or an empty cgroup if the
+    resource ``needs_process`` to serve.
     """
     mount = find_mount()
     external = tuple(f"/{os.path.relpath(path, mount)}" for path in cgroup.external_paths)
@@ -69,7 +88,7 @@ def find_escape(instance: ResourceInstance, cgroup: Cgroup, pipe: Path, command:
             "application.cgroup_empty",
             "its cgroup has no processes; if another service runs it (Docker, libvirt), add that cgroup to runsIn",
         )
-        return Escape(message, is_evident=bool(external))
+        return Escape(message, is_evident=needs_process or bool(external))
     return Escape()
 
 
@@ -78,14 +97,32 @@ def find_delegation(argv: Sequence[str], directory: str, cgroup: Cgroup, *, is_e
     if cgroup.external_paths:
         return Escape()
     text = " ".join(argv)
-    paths = (Path(directory, word) for word in dict.fromkeys(re.findall(r"[^\s;&|'\"=]+", text)))
-    text = "\n".join([text, *map(_read_script, paths)])
+    texts = [text, *map(_read_script, _find_paths(text, directory))]
+    if is_empty:  # With processes, a helper that a nested script starts is more likely than an escape.
+        texts += _read_nested_scripts(texts[1:], directory)
+    text = "\n".join(texts)
     if not (found := find_delegated_start(text, is_any_manager=is_empty)):
         return Escape()
     message = msg(
         "application.started_by_manager", "'{command}' runs it in another cgroup: add that one to runsIn", command=found
     )
     return Escape(message, is_evident=True)
+
+
+def _find_paths(text: str, directory: str) -> list[Path]:
+    return [Path(directory, word) for word in dict.fromkeys(re.findall(r"[^\s;&|'\"=]+", text))]
+
+
+def _read_nested_scripts(scripts: Sequence[str], directory: str) -> list[str]:
+    """Return the scripts that these name, at any depth. Those of the system mention managers without using them."""
+    found: dict[Path, str] = {}
+    pending = list(scripts)
+    while pending and len(found) < MAX_NESTED_SCRIPTS:
+        for path in _find_paths(strip_comments(pending.pop()), directory):
+            if path not in found and not str(path).startswith(_SYSTEM_DIRECTORIES) and (text := _read_script(path)):
+                found[path] = text
+                pending.append(text)
+    return list(found.values())
 
 
 def _read_script(path: Path) -> str:

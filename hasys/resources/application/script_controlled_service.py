@@ -14,6 +14,7 @@ from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.service_not_ready_detection import is_temporarily_not_ready
 from hasys.model.value_class import value_class
 from hasys.resources.application import output_files, process, script_runner
+from hasys.resources.application.escaped_processes import Escape, find_escape
 from hasys.resources.application.graceful_stop import DEFAULT_STOP_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import (
     Service,
@@ -102,6 +103,11 @@ class ScriptedService(Service):
     @property
     def start_command(self) -> process.CommandSpec:
         return build_command(self._config.start, self.paths)
+
+    async def find_escape(self) -> Escape:
+        """A script may only change a setting of the machine, but a database that runs has a process somewhere."""
+        arguments = self.paths.instance, self.paths.cgroup, self.output_pipe, self.start_command
+        return await run_abandonable(find_escape, *arguments, self._config.is_database)
 
     async def adopt(self) -> bool:
         record = self.paths.load_record()

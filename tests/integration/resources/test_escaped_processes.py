@@ -4,6 +4,7 @@ import os
 import signal
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,6 +12,7 @@ from hasys.resources.application import escaped_processes as module
 from hasys.resources.application.cgroup import CompositeCgroup
 from hasys.resources.application.escaped_processes import find_escape
 from hasys.resources.application.process import CommandSpec
+from hasys.resources.application.script_controlled_service import ScriptedService
 from hasys.resources.driver import ResourceInstance
 from tests.proofs import proves
 from tests.support.messages import english, has_message
@@ -141,3 +143,23 @@ def test_script_reveals_another_manager(cgroup_root: Path, line: str, populated:
     escape = find_escape(INSTANCE, make_cgroup(cgroup_root, populated=populated), Path("/no/pipe"), command)
     assert escape.is_evident == is_evident
     assert not find_escape(INSTANCE, make_cgroup(cgroup_root / "b", "web.slice/x"), Path("/no"), command).is_evident
+
+
+@pytest.mark.parametrize(
+    ("line", "is_evident"), [("docker start web", True), ("systemctl start app", True), ("./start; sysctl -p", False)]
+)
+def test_nested_script_reveals_another_manager(cgroup_root: Path, line: str, is_evident: bool) -> None:
+    for name, content in (("start", "./prepare"), ("prepare", f"{cgroup_root}/launch"), ("launch", line)):
+        (cgroup_root / name).write_text(f"#!/bin/sh\n{content}\n")
+    command = CommandSpec(("./start",), directory=str(cgroup_root))
+    cgroup = make_cgroup(cgroup_root, populated=False)
+    assert find_escape(INSTANCE, cgroup, Path("/no/pipe"), command).is_evident == is_evident
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("is_database", [True, False])
+async def test_database_without_processes_has_escaped(cgroup_root: Path, is_database: bool) -> None:
+    paths = SimpleNamespace(instance=INSTANCE, cgroup=make_cgroup(cgroup_root, populated=False))
+    config = SimpleNamespace(is_database=is_database)
+    service = SimpleNamespace(paths=paths, output_pipe=Path("/no/pipe"), start_command=None, _config=config)
+    assert (await ScriptedService.find_escape(service)).is_evident == is_database
