@@ -308,7 +308,7 @@ async def _held_groups_and_stop_timeout(cluster: Client, node: str) -> tuple[lis
     local = [g for g in groups if node in (g.status.assignment.node, g.status.assignment.previous_node)]
     longest = 0.0
     for group in local:
-        resources = filter(None, map(unwrap_resource, (await cluster.list(group=group.metadata.name)).objects))
+        resources = filter(None, map(unwrap_resource, (await cluster.list("", group.metadata.name)).objects))
         longest = max(longest, group_stop_timeout(group, resources) + _connection_drain_seconds(group))
     return sorted(g.metadata.name for g in local), longest
 
