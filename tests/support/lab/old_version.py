@@ -96,7 +96,8 @@ class UpgradableCluster(Cluster):
         for name, host in self._hosts.items():
             self._link(name).symlink_to(self.old)
             config = str(self.folder / name / "node.yaml")
-            boot = (*prefix, *hasys(self._link(name)), self._role(name), "run", "--config", config)
+            # 72836f7e starts a helper without -P, which would import the hasys of the current directory.
+            boot = (*prefix, "env", "-C", "/", *hasys(self._link(name)), self._role(name), "run", "--config", config)
             self.lab.machine(name, host, boot, pid1=pid1)
 
     def _role(self, name: str) -> str:
