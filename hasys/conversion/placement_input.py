@@ -12,12 +12,12 @@ from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.group_stop_time import group_stop_timeout
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
 from hasys.api.schema.kinds.ocf_resource import is_semisynchronous
+from hasys.api.schema.kinds.replicated_volume import explain_unsafe_volumes
 from hasys.api.schema.monitor_validation import covers_node
 from hasys.api.schema.promotion import promotion_record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.api.schema.unfinished_commands import NEW_DATA_LABEL
 from hasys.api.schema.virtual_ip_interfaces import monitored_interface_on
-from hasys.api.schema.volume_reports import explain_unsafe_volumes
 from hasys.conversion import preconditions
 from hasys.conversion.records import (
     fencing_record,

@@ -9,7 +9,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.errors import TooLarge
-from hasys.api.schema.kinds import Ref, copy_object, executing_node_of, ref_of, unwrap_resource
+from hasys.api.schema.kinds import Ref, Resource, copy_object, executing_node_of, ref_of, resource_kind, unwrap_resource
 from hasys.api.schema.node_steps.replies import (
     MAX_REPLY_BYTES,
     Answer,
@@ -44,13 +44,6 @@ MAX_DRILL_STEPS = 1_000
 MONITOR_STATES = ("Waiting", "Ok", "Restarting", "Failed", "Idle")
 MONITOR_ACTIONS = ("", "Alert", "Failover", "Stop", "Prefer")
 RESOURCE_STATES = ("Stopped", "Starting", "Running", "Stopping", "Failed", "Unknown")
-DATABASE_STATES = (
-    "Stopped", "Crashed", "Copying", "Rewinding", "Starting", "Following", "InStep", "Promoting", "Primary", "Broken",
-)  # fmt: skip
-DIRECTORY_STATES = ("Receiving", "Beginning", "Writing", "Broken")
-INSTANCE_STATES = ("Stopped", "Starting", "Unpromoted", "Following", "Promoting", "Primary", "Broken")
-ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory | pb.OcfResource | pb.ReplicatedVolume
-"""The kinds of resource that can have a replica on each node, about which each node reports."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,8 +285,7 @@ def _replica_status_refusal(
     replicated = _as_replicated(old)
     if replicated is None:
         return "does not exist"
-    by_kind = {pb.ReplicatedDirectory: DIRECTORY_STATES, pb.OcfResource: INSTANCE_STATES}
-    states = by_kind.get(type(replicated), DATABASE_STATES)
+    states = resource_kind(replicated).replica_states
     if status.state not in states:
         return f"state {status.state[:40]!r} is not one of {', '.join(states)}"
     return (
@@ -303,9 +295,9 @@ def _replica_status_refusal(
     )
 
 
-def _as_replicated(obj: pb.Object | None) -> ReplicatedResource | None:
+def _as_replicated(obj: pb.Object | None) -> Resource | None:
     member = unwrap_resource(obj) if obj is not None else None
-    return member if isinstance(member, ReplicatedResource) else None
+    return member if member is not None and resource_kind(member).replica_states else None
 
 
 def _add_replica_status(

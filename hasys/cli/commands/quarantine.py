@@ -7,7 +7,6 @@ import os
 import stat
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
-from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -28,6 +27,7 @@ from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
 from hasys.model.log_format import escape_unprintable
 from hasys.node.recovery.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
+lazy from hasys.cli.commands.volume import divergence as volume_divergence
 
 COMPLETE, INCOMPLETE, MISSING = "Complete", "Incomplete", "Missing"
 """The states of an entry. The data of a missing entry was removed by hand, or its disk is not mounted."""
@@ -219,16 +219,9 @@ def resolve(group: str, keep: str | None, accept_loss: bool, yes: bool) -> None:
         )
     )
     nodes = ", ".join(sorted({writes.node for writes in diverged}))
-    volumes = [writes for writes in diverged if writes.kind == "ReplicatedVolume"]
+    volumes = volume_divergence.select(diverged)
     if volumes and keep != "current":
-        choices = msg(
-            "cli_quarantine.volume_choices",
-            "They are on the DRBD disk of {node}. To save that disk in an image and keep the data that serves now, run "
-            "'hasys data quarantine resolve {group} --keep current'. To keep the data of {node} instead, run 'hasys "
-            "recover {group} --to {node}'.",
-            group=group,
-            node=volumes[0].node,
-        )
+        choices = volume_divergence.describe_choices(group, volumes[0])
         if keep is not None:
             raise Refused(choices)
         echo(choices)
@@ -241,10 +234,7 @@ def resolve(group: str, keep: str | None, accept_loss: bool, yes: bool) -> None:
             question = msg("cli_quarantine.confirm_current", "Keep the current data, without these writes")
             click.confirm(translate(question, err=True), abort=True, err=True)
         for writes in volumes:
-            from hasys.workflows.volumes.repair import keep_serving_side
-
-            name, node = writes.resources[0], writes.node
-            run_with_client(partial(keep_serving_side, group=group, name=name, victim=node, on_progress=print_message))
+            volume_divergence.keep_current(group, writes)
         run_with_client(lambda cluster: cluster.resolve_divergence(group, [writes.id for writes in diverged]))
         echo(
             msg(

@@ -13,10 +13,10 @@ from hasys.reconciler.monitoring.volume_metrics import VolumeMetrics
 from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
 from hasys.reconciler.replicas.volume_handlers import HandlerUpgrade, LocalVolume
-from hasys.reconciler.replicas.volume_watch import VolumeWatch
 from hasys.reconciler.replicas.volumes import VolumeRecord
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.kind_registration import DRBD, FIND_REFUSAL, GET_RECORD, NEEDS_MAJORITY
+from hasys.resources.volume.watch import VolumeWatch
 from hasys.v1 import objects_pb2 as pb
 
 

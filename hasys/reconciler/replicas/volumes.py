@@ -45,7 +45,7 @@ class VolumeRecord(ReplicaRecordClient):
         return self._is_mounted(self.volume)
 
     def _on_event(self, reason: str, cause: str) -> None:
-        """Report nothing. DRBD keeps both sides of a split brain, and :mod:`.volume_watch` reports it."""
+        """Report nothing. DRBD keeps both sides of a split brain, and ``VolumeWatch`` reports it."""
 
     def _adapt(self, stored: ReplicaRecord) -> ReplicaRecord:
         return stored.for_volume(self.uid)

@@ -138,6 +138,8 @@ async def protect_from_logouts(context: DriverContext, cgroup: Cgroup) -> None:
 
     It does so when the last session of their user ends, and the processes themselves are in none.
     """
+    if not systemd.LOGIND_SEATS.is_dir():  # /run is in memory.
+        return
     with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS):
         if file := await run_abandonable(_keep_ipc, cgroup):
             context.record_event("SharedMemoryKept", file)
@@ -145,10 +147,9 @@ async def protect_from_logouts(context: DriverContext, cgroup: Cgroup) -> None:
 
 def _keep_ipc(cgroup: Cgroup) -> str:
     with suppress(OSError):
-        if systemd.LOGIND_SEATS.is_dir():
-            uids = (re.search(r"(?m)^Uid:\s+(\d+)", read_value(PROC / str(pid) / "status")) for pid in cgroup.pids())
-            if any(uid and int(uid[1]) > systemd.MAX_SYSTEM_UID for uid in uids):
-                return str(systemd.keep_ipc_after_logout() or "")
+        uids = (re.search(r"(?m)^Uid:\s+(\d+)", read_value(PROC / str(pid) / "status")) for pid in cgroup.pids())
+        if any(uid and int(uid[1]) > systemd.MAX_SYSTEM_UID for uid in uids):
+            return str(systemd.keep_ipc_after_logout() or "")
     return ""
 
 

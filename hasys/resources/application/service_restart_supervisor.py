@@ -325,9 +325,9 @@ class SupervisedDriver(Driver):
                 return result
         self._start_time_passed = True
         await self._report_escaped_processes()
-        if not self._service.paths.in_drill:
-            await protect_from_logouts(self.context, self._service.paths.cgroup)
         self._update_condition_from_status()
+        if not self._service.paths.in_drill:  # The next resource need not wait for this.
+            await protect_from_logouts(self.context, self._service.paths.cgroup)
         with self._quiescer.offer() if self._quiescer else nullcontext():
             return await self._service.wait_for_exit()
 

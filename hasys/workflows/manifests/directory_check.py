@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Ref, ref_of, resource_kind, unwrap_resource
+from hasys.api.schema.kinds import Ref, ref_of, resource_kind, unwrap_resource, wrap
+from hasys.api.schema.kinds.replicated_directory import select_directories
 from hasys.api.schema.node_steps import group_change_steps
 from hasys.api.schema.string_formats import check_directory
 from hasys.model.coded_messages import join_texts, msg
@@ -50,7 +51,7 @@ async def check_new_directories(cluster: Client, objects: Sequence[pb.Object]) -
 
 async def find_cleared_flags(cluster: Client, objects: Sequence[pb.Object]) -> list[str]:
     """Name the files of new directories that would lose the protection of chattr, on the nodes that can tell."""
-    wanted = {ref_of(obj): obj.replicated_directory.spec for obj in objects if obj.HasField("replicated_directory")}
+    wanted = {ref_of(wrap(directory)): directory.spec for directory in select_directories(objects)}
     if not wanted:
         return []
     stored = await fetch_stored_objects(cluster, [Ref("Group", "", ""), *wanted])
@@ -58,14 +59,14 @@ async def find_cleared_flags(cluster: Client, objects: Sequence[pb.Object]) -> l
     new = {ref: spec for ref, spec in wanted.items() if ref not in stored and not check_directory(spec.path)}
     reachable = await reachable_servers(cluster) if new else []
 
-    async def ask(node: str, spec: pb.ReplicatedDirectorySpec) -> Sequence[str]:
+    async def ask(node: str, path: str, exclude: list[str]) -> Sequence[str]:
         with suppress(HasysError):
-            findings = await call_step(cluster, node, group_change_steps.check_flags(spec.path, list(spec.exclude)))
+            findings = await call_step(cluster, node, group_change_steps.check_flags(path, exclude))
             return findings.on_node(node).obstacles
         return ()
 
     calls = (
-        ask(node.name, spec)
+        ask(node.name, spec.path, list(spec.exclude))
         for ref, spec in new.items()
         for node in result.get(Ref("Group", "", ref.group), pb.Object()).group.spec.nodes
         if node.name in reachable and spec.first_copy in ("", node.name)

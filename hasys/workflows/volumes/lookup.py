@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.kinds.replicated_volume import list_reverted_nodes
 from hasys.api.schema.node_steps import volume_steps
 from hasys.api.schema.node_steps.volume_steps import VolumeState
-from hasys.api.schema.volume_reports import list_reverted_nodes
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb

@@ -6,9 +6,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.diverged_writes import list_unresolved
+from hasys.api.schema.kinds.replicated_volume import describe_revert
 from hasys.api.schema.node_steps import volume_steps
 from hasys.api.schema.node_steps.volume_steps import VolumeState
-from hasys.api.schema.volume_reports import describe_revert
 from hasys.model.advised_commands import shell_word
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, UP_TO_DATE, Peer

@@ -5,15 +5,15 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.kinds import Ref, wrap
-from hasys.api.schema.volume_reports import STANDS_ALONE
+from hasys.api.schema.kinds.replicated_volume import STANDS_ALONE
 from hasys.config.state.divergences import DivergenceIndex
 from hasys.conversion.placement_input import group_of
 from hasys.linux import drbd
 from hasys.model import cluster_level
 from hasys.model.drbd_settings import list_required_settings
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
-from hasys.reconciler.replicas.volume_watch import ReplicaNotes, VolumeWatch, write_notes
 from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.resources.volume.watch import ReplicaNotes, VolumeWatch, write_notes
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.lab.fake_drbd import FakeDrbd

@@ -415,11 +415,11 @@ def test_j4_replicated_database_needs_a_safe_quorum_mode_and_first_replica_in_gr
     two_nodes = CommandLog()
     two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
     for policy in ("safe", "arbiter"):
-        assert not [*check_two_node_replication([database()], two_nodes.machine, policy, 21)]
-    for policy, level, reason in (("", 21, "witness"), ("alone-allowed", 21, "both nodes"), ("safe", 20, "level 21")):
-        (fault,) = check_two_node_replication([database()], two_nodes.machine, policy, level)
+        assert not [*check_two_node_replication([database()], two_nodes.machine, policy)]
+    for policy, reason in (("", "witness"), ("alone-allowed", "both nodes")):
+        (fault,) = check_two_node_replication([database()], two_nodes.machine, policy)
         assert reason in str(fault)
-    (fault,) = check_two_node_replication([database(replication="Asynchronous")], two_nodes.machine, "safe", 21)
+    (fault,) = check_two_node_replication([database(replication="Asynchronous")], two_nodes.machine, "safe")
     assert fault.field == "spec.replication"
 
 

@@ -90,7 +90,7 @@ async def test_instance_that_receives_no_probes_is_not_running_and_reports_why(p
             "deaf: "
             + english("virtual_ip.multicast_not_received", interface="eth0", mac="03:48:0a:00:00:09", names="n2, n3")
         )
-        assert is_sending_probes(pb.ResourceStatus(state="Starting", message=instance.condition.message))
+        assert is_sending_probes(pb.ResourceStatus(state="Starting", probing=instance.condition.probing))
         probe.is_ip_blocked = True
         await anyio.sleep(0.2)
         assert instance.condition.message.startswith(
@@ -134,7 +134,7 @@ async def test_instance_is_not_running_while_interface_is_down(probe: FakeMultic
         instance.addresses.notify_change()
         await anyio.sleep(0.2)
         assert instance.condition.state is State.STARTING
-        assert not is_sending_probes(pb.ResourceStatus(state="Starting", message=instance.condition.message))
+        assert not is_sending_probes(pb.ResourceStatus(state="Starting", probing=instance.condition.probing))
 
 
 @pytest.mark.parametrize("way_in", [pb.Relay, pb.Multicast, pb.Balancer])

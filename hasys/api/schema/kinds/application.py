@@ -1,6 +1,6 @@
 """The Application kind: a program that runs in the foreground or is controlled by scripts."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, Ref, ResourceKind, RestartRole, format_argv
@@ -12,6 +12,10 @@ from hasys.v1 import objects_pb2 as pb
 if TYPE_CHECKING:
     from hasys.api.schema.field_rules import Problem
     from hasys.api.schema.post_apply_state_checks import PendingState
+
+
+type _Start = tuple[Sequence[str], Sequence[str]]
+"""A start command, and the cgroups of its ``runsIn``."""
 
 
 def _start_duration(application: pb.Application) -> float:
@@ -42,24 +46,30 @@ def _check_spec(application: pb.Application) -> Iterator[tuple[str, str]]:
         yield "spec.status", msg("validation.quiesce_without_status", "is missing: add it, or remove quiesce")
 
 
-def check_start_is_fenced(ref: Ref, resource: pb.Application | pb.Database, state: PendingState) -> Iterator[Problem]:
+def check_start_is_fenced(
+    ref: Ref,
+    state: PendingState,
+    start: _Start,
+    stored: _Start,
+) -> Iterator[Problem]:
     """A start that is stored or comes from a backup is accepted. Its group does not fail over by itself."""
-
-    def find_unfenced(each: pb.Application | pb.Database) -> str:
-        spec = each.spec
-        command = spec.start if isinstance(spec, pb.DatabaseSpec) else spec.run.command or spec.start.command
-        return "" if spec.runs_in else find_delegated_start(" ".join(command))
-
-    if not (command := find_unfenced(resource)) or state.is_being_restored(ref.group):
-        return
-    stored = state.stored.get(ref) or pb.Object()
-    if not find_unfenced(stored.database if isinstance(resource, pb.Database) else stored.application):
+    command, stored_command = (
+        "" if runs_in else find_delegated_start(" ".join(argv)) for argv, runs_in in (start, stored)
+    )
+    if command and not stored_command and not state.is_being_restored(ref.group):
         message = msg(
             "validation.start_outside_fence",
             t"is missing: a fence could not kill what '{command}' starts, so two nodes could run it; name its cgroup, "
             t"or use the module docker or kvm",
         )
         yield "spec.runsIn", message
+
+
+def _check_in_state(ref: Ref, application: pb.Application, state: PendingState) -> Iterator[Problem]:
+    specs = application.spec, (state.stored.get(ref) or pb.Object()).application.spec
+    return check_start_is_fenced(
+        ref, state, *((spec.run.command or spec.start.command, spec.runs_in) for spec in specs)
+    )
 
 
 KIND = ResourceKind[pb.Application](
@@ -70,7 +80,7 @@ KIND = ResourceKind[pb.Application](
     message=pb.Application,
     editable=("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", "checkInterval", "restart"),
     check_spec=_check_spec,
-    check_in_state=check_start_is_fenced,
+    check_in_state=_check_in_state,
     stop_timeout=_stop_timeout,
     start_duration=_start_duration,
     quiesce=lambda resource: resource.spec.quiesce if resource.spec.HasField("quiesce") else None,

@@ -158,6 +158,8 @@ class ResourceKind[ResourceT: Resource](Kind):
     """Whether another group gets a claim or a mount point only after the resource that had it is gone."""
     has_replicas: bool = False
     """Whether each node has a replica that a monitor of type ``copy`` can watch."""
+    replica_states: tuple[str, ...] = ()
+    """The states that a node may report for its replica. Without any, the kind has no such reports."""
     read_holders: Callable[[pb.Group, ResourceT], DataHolders] = lambda group, resource: DataHolders()
     """Return which nodes have the resource's replicated data."""
     is_bound_to_site: bool = False

@@ -219,6 +219,7 @@ KIND = ResourceKind[pb.OcfResource](
     plural="ocfresources",
     aliases=("ocf",),
     message=pb.OcfResource,
+    replica_states=("Stopped", "Starting", "Unpromoted", "Following", "Promoting", "Primary", "Broken"),
     describe_salvage=_describe_salvage,
     check_spec=_check_spec,
     stop_timeout=lambda resource: duration_field_seconds(resource.spec.timeouts, "stop"),

@@ -100,6 +100,10 @@ def _read_holders(group: pb.Group, database: pb.PostgreSQL) -> DataHolders:
     return of_replica_record(group.status.copies.get(database.metadata.name, pb.Copies()))
 
 
+REPLICA_STATES = (
+    "Stopped", "Crashed", "Copying", "Rewinding", "Starting", "Following", "InStep", "Promoting", "Primary", "Broken",
+)  # fmt: skip
+
 KIND = ResourceKind[pb.PostgreSQL](
     name="PostgreSQL",
     field="postgresql",
@@ -118,6 +122,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),
     claims=lambda database: {"cluster": database.spec.cluster},
     has_replicas=True,
+    replica_states=REPLICA_STATES,
     has_owned_record=True,
     read_holders=_read_holders,
     can_freeze=lambda resource: True,

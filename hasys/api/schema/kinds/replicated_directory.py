@@ -22,6 +22,10 @@ def compare_hours_of(spec: pb.ReplicatedDirectorySpec) -> WeeklyHours:
     return WeeklyHours(tuple(hours.days), hours.begin, hours.end, hours.time_zone)
 
 
+def select_directories(objects: Iterable[pb.Object]) -> list[pb.ReplicatedDirectory]:
+    return [obj.replicated_directory for obj in objects if obj.HasField("replicated_directory")]
+
+
 def read_common_holders(group: pb.Group, resources: Iterable[Resource]) -> DataHolders:
     """Return the holders of the directories among ``resources``. The in-sync set outlasts the last directory."""
     directories = (resource for resource in resources if isinstance(resource, pb.ReplicatedDirectory))
@@ -94,6 +98,7 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     mount_point=lambda directory: directory.spec.path,
     replicated_path=lambda directory: directory.spec.path,
     has_replicas=True,
+    replica_states=("Receiving", "Beginning", "Writing", "Broken"),
     read_holders=lambda group, directory: read_common_holders(group, [directory]),
     is_backed_up=lambda directory: True,
     editable=("compareEvery", "compareHours", "compareLimit", "joinLimit"),

@@ -1,11 +1,42 @@
 """The ReplicatedVolume kind: a file system on a volume that DRBD replicates."""
 
+from collections.abc import Iterable
+
 from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.api.schema.kinds.postgresql import REPLICA_STATES
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.advised_commands import shell_word
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.data_holders import DataHolders, of_replica_record
+from hasys.model.drbd_settings import describe_required_settings
 from hasys.v1 import objects_pb2 as pb
+
+REVERTED, STANDS_ALONE = "Broken", "Stopped"
+"""The states of a replica that was reverted to a snapshot, and of one whose DRBD has given up the connection."""
+
+
+def list_reverted_nodes(volume: pb.ReplicatedVolume) -> list[str]:
+    return sorted(node for node, report in volume.status.copies.items() if report.state == REVERTED)
+
+
+def describe_revert(node: str, volume: str) -> str:
+    return msg(
+        "replicated_volume.reverted",
+        t"{node} was reverted to a snapshot, so its replica of {volume} is outdated; to save it in an image and "
+        t"replace it, run 'hasys data volume resolve {volume} --victim {node}'",
+    )
+
+
+def explain_unsafe_volumes(members: Iterable[pb.Object]) -> str:
+    """Return why a volume among a group's members keeps the group from being redundant, or ""."""
+    for volume in (member.replicated_volume for member in members if member.HasField("replicated_volume")):
+        for node, report in sorted(volume.status.copies.items()):
+            if report.state == REVERTED:
+                return describe_revert(node, volume.metadata.name)
+            if settings := report.volume.unsafe_settings:
+                text = describe_required_settings(volume.spec.drbd_resource, node, settings)
+                return concat(volume.metadata.name, ": ", text)
+    return ""
 
 
 def _describe_salvage(node: str, _entry_id: str, location: str) -> str:
@@ -38,6 +69,7 @@ KIND = ResourceKind[pb.ReplicatedVolume](
     editable=("promoteTimeout", "checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
     handover_needs_leader=True,  # Only an agent can demote it, and a split brain has no quarantine.
     has_owned_record=True,
+    replica_states=REPLICA_STATES,
     unmount_timeout=lambda volume: duration_field_seconds(volume.spec, "unmount_timeout"),
     columns=(
         Column("RESOURCE", lambda volume: volume.spec.drbd_resource),

@@ -29,7 +29,7 @@ from hasys.model.scheduled_jobs import CONFFILE_DIR
 from hasys.model.two_node_replica_record import LocalRecord
 from hasys.reconciler.cluster import event_outbox, persistent_object_cache
 from hasys.reconciler.groups.local_stops import LocalStops
-from hasys.reconciler.replicas import two_node_record_file, volume_watch
+from hasys.reconciler.replicas import two_node_record_file
 from hasys.reconciler.upgrades import rpm_files
 from hasys.resources.ocf.leftovers import Leftovers
 from hasys.resources.ocf_promotable import term_note
@@ -51,6 +51,7 @@ from hasys.resources.postgresql.upgrade import marker as upgrade_marker
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.resources.scheduled_jobs.conffiles import Conffiles
 from hasys.resources.systemd_unit.upgrades import notes
+from hasys.resources.volume import watch as volume_watch
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.damage.places import postgres_cluster
@@ -328,7 +329,7 @@ FILES = [
     ),
     *record_files(
         "data/volume-v1.json",
-        ("reconciler/replicas/volume_watch.py:write_notes",),
+        ("resources/volume/watch.py:write_notes",),
         _write_volume_notes,
         lambda root: volume_watch.read_notes(root / "data", "v1"),
     ),

@@ -10,15 +10,16 @@ the peer's pulse rises again.
 import logging
 import math
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Protocol
 
 import anyio
 
-from hasys.api.schema.kinds import Ref
-from hasys.api.schema.volume_reports import REVERTED, STANDS_ALONE, describe_revert
+from hasys.api.schema.kinds import Ref, Resource, ref_of, wrap
+from hasys.api.schema.kinds.replicated_volume import REVERTED, STANDS_ALONE, describe_revert
 from hasys.config.state import records
 from hasys.config.state.divergences import Divergence, DivergenceIndex
 from hasys.model import cluster_level
@@ -27,8 +28,6 @@ from hasys.model.drbd_status import CONSISTENT, OUTDATED, STAND_ALONE, UP_TO_DAT
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import NodeState
 from hasys.model.value_class import value_class
-from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.util import dataclass_json
 from hasys.util.async_commands import run_abandonable
@@ -41,6 +40,18 @@ PULSE_SECONDS = 6.0
 """The interval of the pulse while DRBD is connected. A snapshot that is younger than this can go unnoticed."""
 PROOF_PULSES = 2
 """The pulses that show a returning node to be current. The store may still commit one from before its loss."""
+
+
+class ClusterObjects(Protocol):
+    """The part of the agent's cache that the watch reads."""
+
+    synced: bool
+    stale: bool
+    level: int
+    groups: dict[str, pb.Group]
+    nodes: dict[str, pb.Node]
+
+    def resources(self, group: str) -> Mapping[str, Resource]: ...
 
 
 @value_class
@@ -83,7 +94,7 @@ class VolumeWatch:
     def __init__(
         self,
         node: str,
-        cache: ObjectCache,
+        cache: ClusterObjects,
         drbd: DrbdAdmin,
         data_dir: Path,
         report: Callable[[Ref, pb.CopyStatus], None],
@@ -176,7 +187,7 @@ class VolumeWatch:
         report.volume.unsafe_settings.extend(replica.required_settings)
         if is_current and report != replica.report:
             replica.report = pb.CopyStatus.FromString(report.SerializeToString())  # The reporter adds the time.
-            self._report(ref_of(volume), report)
+            self._report(ref_of(wrap(volume)), report)
 
     async def _raise_pulse(self, volume: pb.ReplicatedVolume, replica: _Replica) -> None:
         pulse = max(replica.notes.pulse, self._get_stored_pulse(volume)) + 1
