@@ -1139,7 +1139,7 @@ class Failover(_message.Message):
     """After a failover, the node that the group left runs its reboot command (node.yaml)."""
     @_builtins.property
     def stop_timeout(self) -> _duration_pb2.Duration:
-        """The time allowed for a graceful stop. After that, the group is fenced on the old node."""
+        """The time allowed for a graceful stop. After that, the group is fenced on the old node. The value 2m grows to the sum of the stop timeouts of the resources, plus 30 s."""
 
     @_builtins.property
     def limit(self) -> Global___FailoverLimit:

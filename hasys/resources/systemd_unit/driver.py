@@ -144,7 +144,7 @@ class SystemdService(Service):
     async def find_escape(self) -> Escape:
         """The processes of a unit inherit nothing from hasys."""
         lines = self._start_lines or (await self._query_unit())["ExecStart"]
-        return await run_abandonable(find_delegation, [lines], "/", self.paths.cgroup)
+        return await run_abandonable(find_delegation, [lines], "/", self.paths.cgroup) if lines else Escape()
 
     async def is_running_unrecorded(self) -> bool:
         if self._systemctl.availability_error():

@@ -31,6 +31,12 @@ pytestmark = pytest.mark.anyio
 UNIT, NODE_UNIT = "web.service", "hasys-demo-n1.service"
 
 
+@pytest.fixture(autouse=True)
+def without_logind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The virtual clock would jump while a thread examines this machine's logind."""
+    monkeypatch.setattr("hasys.util.systemd.LOGIND_SEATS", tmp_path / "seats")
+
+
 class FakeSystemd:
     """A systemd with one service, whose cgroup is a plain directory. ``log`` holds the commands that it received."""
 
