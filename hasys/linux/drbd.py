@@ -91,7 +91,11 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
 async def list_required_settings(resource: str, device: str, run: RunCommand, paths: DrbdPaths) -> list[str]:
     """Return the settings without which the volume can lose writes. Raise the errors of :func:`read_volume`."""
     replicas = 1 + len((await read_volume(resource, device, run, paths)).replicas)
-    return drbd_settings.list_required_settings(await _drbdsetup(run, paths, "show", resource), replicas)
+    settings = drbd_settings.list_required_settings(await _drbdsetup(run, paths, "show", resource), replicas)
+    if replicas == 2 and await waits_for_hold(resource, device, run, paths) is False:
+        version = drbd_status.major_version(paths.proc.read_text("utf-8", "replace"))
+        settings += drbd_fencing.list_settings(paths.minor(device) or 0, version)
+    return settings
 
 
 async def waits_for_hold(resource: str, device: str, run: RunCommand, paths: DrbdPaths) -> bool | None:

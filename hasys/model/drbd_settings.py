@@ -31,6 +31,6 @@ def describe_required_settings(resource: str, node: str, settings: Iterable[str]
         "DRBD on {node} can lose acknowledged writes; set '{settings}' in the resource file on every node, and run "
         "'drbdadm adjust {resource}'",
         node=node,
-        settings=" ".join(f"{setting};" for setting in settings),
+        settings=" ".join(setting if setting.endswith("}") else f"{setting};" for setting in settings),
         resource=resource,
     )

@@ -79,6 +79,7 @@ def write_notes(data_dir: Path, uid: str, notes: ReplicaNotes) -> None:
 
 @dataclass(slots=True)
 class _Replica:
+    resource: str
     notes: ReplicaNotes
     pulsed_at: float = -math.inf
     required_settings: list[str] = field(default_factory=list)
@@ -110,11 +111,27 @@ class VolumeWatch:
             await anyio.sleep(INTERVAL_SECONDS)
 
     async def examine_volumes(self) -> None:
-        for volume in list(self._list_volumes()) if self._is_enabled else ():
+        if not self._is_enabled:
+            return
+        volumes = list(self._list_volumes())
+        if self._cache.synced:
+            await self._release_replicas(self._replicas.keys() - {volume.metadata.uid for volume in volumes})
+        for volume in volumes:
             try:
                 await self._examine(volume, await self._get_replica(volume))
             except (HasysError, OSError) as e:  # The group's status reports a volume that is down.
                 log.debug("cannot examine the volume %s: %s", volume.metadata.name, e)
+
+    async def _release_replicas(self, uids: set[str]) -> None:
+        """Hand the replicas that are no longer managed here back to DRBD. Nothing else would connect them again."""
+        for uid in uids:
+            resource = self._replicas[uid].resource
+            try:
+                if self._drbd.is_postponed(resource):
+                    await self._drbd.end_postponement(resource)
+                del self._replicas[uid]
+            except (HasysError, OSError) as e:
+                log.warning("cannot connect the DRBD resource %s: %s", resource, e)
 
     async def find_refusal(self, volume: pb.ReplicatedVolume) -> str:
         """Return why the replica must not be promoted, or "". Raises ``HasysError`` and ``OSError``."""
@@ -141,7 +158,7 @@ class VolumeWatch:
     async def _get_replica(self, volume: pb.ReplicatedVolume) -> _Replica:
         if (uid := volume.metadata.uid) not in self._replicas:
             notes = await run_abandonable(read_notes, self._data_dir, uid)
-            self._replicas.setdefault(uid, _Replica(notes))
+            self._replicas.setdefault(uid, _Replica(volume.spec.drbd_resource, notes))
         return self._replicas[uid]
 
     async def _update_notes(self, volume: pb.ReplicatedVolume, replica: _Replica, notes: ReplicaNotes) -> None:

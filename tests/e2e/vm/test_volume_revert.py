@@ -8,7 +8,7 @@ import pytest
 from hasys.lab.shell import until
 from tests.e2e.vm.double_failure import cluster_with_volume, wait_for_mount, wait_for_redundancy
 from tests.e2e.vm.drbd_cluster import DrbdClusterEnv, status_json
-from tests.e2e.vm.guests import SLOW_TIMEOUT
+from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT
 from tests.proofs import proves
 from tests.support.messages import has_message
 
@@ -55,3 +55,23 @@ def test_d1_reverted_active_neither_serves_nor_overwrites_the_standby(tmp_path: 
         wait_for_redundancy(env)
         env.hasys("switchover", "shop", "--to", active, timeout=SLOW_TIMEOUT)
         assert env.sh(active, "cat /srv/shop/said") == "new"
+
+
+def test_d1_crashes_without_a_revert_end_with_connected_replicas(tmp_path: Path) -> None:
+    with cluster_with_volume(tmp_path) as env:
+        active, standby = wait_for_redundancy(env)
+        until(lambda: all(read_pulse(env, name) for name in NODES), SLOW_TIMEOUT, "the first pulses", every=1.0)
+        env.sh(active, "echo kept >/srv/shop/said; sync")
+        env.guests[active].power_cut()
+        wait_for_mount(env, standby)
+        assert env.sh(standby, "cat /srv/shop/said") == "kept"
+        env.power_on(active)
+        assert wait_for_redundancy(env) == (standby, active)
+
+        for name in (active, standby):
+            env.guests[name].power_cut()
+        env.power_on(*NODES)
+        active, standby = wait_for_redundancy(env)
+        env.hasys("switchover", "shop", "--to", standby, timeout=SLOW_TIMEOUT)
+        assert env.sh(standby, "cat /srv/shop/said") == "kept"
+        assert not has_message(status_json(env), "replicated_volume.reverted")

@@ -10,10 +10,12 @@ from hasys.config.state.divergences import DivergenceIndex
 from hasys.conversion.placement_input import group_of
 from hasys.linux import drbd
 from hasys.model import cluster_level
+from hasys.model.drbd_fencing import handler_line, list_settings
 from hasys.model.drbd_settings import list_required_settings
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.watch import ReplicaNotes, VolumeWatch, write_notes
+from hasys.util.async_commands import run_abandonable
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.lab.fake_drbd import FakeDrbd
@@ -32,6 +34,7 @@ class Node:
 
     def __init__(self, directory: Path, version: int) -> None:
         self.directory, self.drbd, self.cache = directory, FakeDrbd(directory / "drbd", version), ObjectCache()
+        self.drbd.set(fencing=True, handler=handler_line(0))
         self.admin, self.has_leader = DrbdAdmin(self.drbd.kernel), True
         self.cache.level = cluster_level.REPLICA_COMPARISON
         self.group = pb.Group(metadata={"name": "db"}, spec={"nodes": [{"name": "n1"}, {"name": "n2"}]})
@@ -66,7 +69,7 @@ def node(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mon
 
 
 async def test_reverted_replica_is_neither_promoted_nor_connected_until_it_is_resolved(node: Node) -> None:
-    write_notes(node.directory, "uid", ReplicaNotes(pulse=3))
+    await run_abandonable(write_notes, node.directory, "uid", ReplicaNotes(pulse=3))
     node.volume.status.copies["n1"].volume.pulse = 9
     assert has_message(await node.examine(), "replicated_volume.reverted", node="n1")
     assert node.drbd.calls == ["disconnect r0"]
@@ -104,6 +107,16 @@ async def test_standby_that_takes_over_connects_at_once(node: Node) -> None:
     assert node.drbd.calls == ["disconnect r0", "connect r0"]
 
 
+async def test_volume_that_is_deleted_while_its_connection_is_postponed_connects_again(node: Node) -> None:
+    node.lose_peer()
+    node.has_leader = False
+    await node.examine()
+    node.cache.apply(WatchBatch([(wrap(node.volume), True)], synced=True))
+    await node.watch.examine_volumes()
+    assert node.drbd.calls == ["disconnect r0", "connect r0"]
+    assert not node.admin.is_postponed("r0")
+
+
 @pytest.mark.parametrize(("primary", "blocks", "count"), [("n2", 8, 1), ("n1", 8, 0), ("n2", 0, 0)])
 async def test_split_brain_reports_the_writes_of_the_side_that_does_not_serve(
     node: Node, primary: str, blocks: int, count: int
@@ -128,6 +141,15 @@ async def test_unsafe_settings_stop_a_new_volume_and_end_the_redundancy_of_an_ex
     node.group.status.copies["data"].CopyFrom(pb.Copies(system="uid", primary=stored.primary))
     assert not await node.examine()
     assert has_message(node.explain_not_redundant(), "drbd_settings.unsafe", settings="protocol C;")
+
+
+@pytest.mark.parametrize("lack", [{"fencing": False}, {"handler": 'fence-peer "crm-fence-peer.sh";'}])
+async def test_volume_without_the_handler_is_unsafe(node: Node, lack: dict[str, object]) -> None:
+    node.drbd.set(**lack)
+    del node.group.status.copies["data"]
+    settings = " ".join(list_settings(0, node.drbd.version))
+    assert has_message(await node.examine(), "drbd_settings.unsafe", settings=settings)
+    assert has_message(node.explain_not_redundant(), "drbd_settings.unsafe", settings=settings)
 
 
 @pytest.mark.parametrize(
