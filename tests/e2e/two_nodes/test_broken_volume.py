@@ -9,6 +9,7 @@ import pytest
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.instruments import Instrument
 from hasys.lab.shell import until
+from hasys.model.drbd_fencing import handler_line
 from tests import ROOT
 from tests.support.lab import journal
 from tests.support.lab.arbiter_disk import ArbiterDisk
@@ -42,6 +43,8 @@ def start_service(cluster: Cluster) -> tuple[FakeDrbd, FakeDrbd, Instrument]:
     disk = TwoKernelDisk(lab.record.data / "disk.img", [cluster.machine(name) for name in cluster.nodes])
     lab.on_close(disk.close)
     first, second = (FakeDrbd(fakes / name, device=disk.device) for name in cluster.nodes)
+    for fake in (first, second):
+        fake.set(fencing=True, handler=handler_line(0))
     cluster.wait_ready(2 * WAIT_SECONDS)
     spec = {"drbdResource": "r0", "device": disk.device, "mountPoint": str(mount_point)}
     command = [sys.executable, "-ISc", journal.SERVER_SCRIPT, f"{mount_point}/journal", ADDRESS]
