@@ -12,7 +12,7 @@ from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.group_stop_time import group_stop_timeout
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
 from hasys.api.schema.kinds.ocf_resource import is_semisynchronous
-from hasys.api.schema.kinds.replicated_volume import explain_unsafe_volumes
+from hasys.api.schema.kinds.replicated_volume import explain_reverted_volumes, explain_unsafe_volumes
 from hasys.api.schema.monitor_validation import covers_node
 from hasys.api.schema.promotion import promotion_record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
@@ -135,6 +135,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         compared_with=differences.reference_node(group) if summaries else "",
         failed_proofs=proofs.explain_failures(group, members.values()),
         divergence=explain_unresolved(group) or explain_unsafe_volumes(members.values()),
+        reverted_replica=explain_reverted_volumes(members.values()),
         adoption=_adoption_of(group),
         new_data_node=group.metadata.labels.get(NEW_DATA_LABEL, ""),
         **_directory_fields(members, {node.name for node in spec.nodes}),

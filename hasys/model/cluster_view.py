@@ -388,6 +388,8 @@ class Group:
     """The cause for each node on which the last proof failed. It affects only the reported redundancy."""
     divergence: str = ""
     """Whose diverged writes wait for a user's choice. This too affects only the reported redundancy."""
+    reverted_replica: str = ""
+    """Which replica of a volume was reverted to a snapshot. It does not catch up until a user has chosen a side."""
     adoption: GroupAdoption | None = None
 
     def outdated_data_reason(self, node: str) -> str:

@@ -30,7 +30,8 @@ def explain_not_redundant(group: Group, view: ClusterView) -> str:
     Diverged writes count too, because they exist on one node only.
     """
     return (
-        explain_no_takeover(group, view)
+        group.reverted_replica  # The next reason would only say that the replica is not in sync.
+        or explain_no_takeover(group, view)
         or group.divergence
         or explain_manual_failover(group, view)
         or _explain_differences(group, view)

@@ -56,7 +56,8 @@ class Node:
         return refusal
 
     def explain_not_redundant(self) -> str:
-        return group_of(self.group, {Ref("ReplicatedVolume", "db", "data"): wrap(self.volume)}).divergence
+        group = group_of(self.group, {Ref("ReplicatedVolume", "db", "data"): wrap(self.volume)})
+        return group.reverted_replica or group.divergence
 
     def lose_peer(self) -> None:
         self.drbd.set(state=self.drbd.searching, peer_role="Unknown", peer_disk="DUnknown")

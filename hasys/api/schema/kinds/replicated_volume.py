@@ -27,12 +27,16 @@ def describe_revert(node: str, volume: str) -> str:
     )
 
 
+def explain_reverted_volumes(members: Iterable[pb.Object]) -> str:
+    """Return which replica of a volume among a group's members was reverted to a snapshot, or ""."""
+    volumes = (member.replicated_volume for member in members if member.HasField("replicated_volume"))
+    return next((describe_revert(node, v.metadata.name) for v in volumes for node in list_reverted_nodes(v)), "")
+
+
 def explain_unsafe_volumes(members: Iterable[pb.Object]) -> str:
-    """Return why a volume among a group's members keeps the group from being redundant, or ""."""
+    """Return which settings a volume among a group's members lacks, or ""."""
     for volume in (member.replicated_volume for member in members if member.HasField("replicated_volume")):
         for node, report in sorted(volume.status.copies.items()):
-            if report.state == REVERTED:
-                return describe_revert(node, volume.metadata.name)
             if settings := report.volume.unsafe_settings:
                 text = describe_required_settings(volume.spec.drbd_resource, node, settings)
                 return concat(volume.metadata.name, ": ", text)
