@@ -18,7 +18,7 @@ from tests.e2e.manual.later_build import previous_package
 from tests.e2e.manual.pair import NODES, create_pair
 from tests.e2e.manual.servers import WAIT_SECONDS, Servers
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 GROUPS = ("app", "db")
 HOME = "/usr/lib/hasys"
@@ -169,6 +169,7 @@ def client(previous: Servers) -> Client:
     return Client(previous["n3"])
 
 
+@pytest.mark.timeout(3600)
 def test_upgrade_and_rollback_fail_no_write(servers: Servers, client: Client) -> None:
     with client.keep_writing() as outcomes:
         for package in ("new", "old", "new"):
@@ -200,6 +201,7 @@ def test_upgrade_and_rollback_fail_no_write(servers: Servers, client: Client) ->
         assert not sh(servers, name, "dpkg --verify hasys")
 
 
+@pytest.mark.timeout(3600)
 def test_power_loss_during_the_upgrade_loses_no_write(servers: Servers, client: Client) -> None:
     with client.keep_writing():
         sh(servers, "n2", "dpkg --unpack new.deb")  # This deletes the files of 0.6.0.
