@@ -1,6 +1,6 @@
-"""Only for processes of 0.6.0. See :data:`hasys.model.previous_release.STARTED_MODULES`."""
+"""Run :mod:`hasys.features.backups.restic` under the name by which 0.6.0 starts it."""
 
-from hasys.model.previous_release import run_started_module
+import runpy
 
 if __name__ == "__main__":
-    run_started_module("hasys.backup")
+    runpy.run_module("hasys.features.backups.restic", run_name="__main__", alter_sys=True)

@@ -4,31 +4,24 @@ Delete this module and its uses in the release after next, when no 0.6.0 can be 
 belong here, because they stay.
 """
 
-import runpy
 from collections.abc import Sequence
 
 REPLACEMENT_RECORD = "hasys member replace"
 """The ``command`` by which 0.6.0 recognizes the record of an unfinished ``hasys node replace``."""
 UPGRADE_UNDO_RECORD = "hasys postgresql upgrade --rollback"
 """The ``command`` by which 0.6.0 recognizes the record of an unfinished ``hasys postgresql upgrade --undo``."""
-STARTED_MODULES = {
-    "hasys.backup": "hasys.features.backups.restic",
-    "hasys.drill": "hasys.features.drills.sandbox",
-    "hasys.drill.mariadb": "hasys.features.backups.mariadb",
-    "hasys.node.backup_setup.fetch": "hasys.features.backups.steps.setup.fetch",
-    "hasys.node.kit.capture": "hasys.features.backups.steps.kit.capture",
-    "hasys.restore": "hasys.features.backups.restore",
-}
-"""The current name of each module that 0.6.0 starts from the upgraded package with ``python -m``.
+STARTED_MODULES = (
+    "hasys.backup",
+    "hasys.drill",
+    "hasys.drill.mariadb",
+    "hasys.node.backup_setup.fetch",
+    "hasys.node.kit.capture",
+)
+"""The modules that only 0.6.0 starts from the upgraded package with ``python -m``. Each one runs its successor.
 
-That needs a file of the former name. Delete those files with this module, and also :mod:`hasys.cli.renew`, which the
-package scripts of 0.6.0 import, and ``announces_exclusions`` in the settings of a directory worker.
+Delete them with this module, and also :mod:`hasys.cli.renew`, which the package scripts of 0.6.0 import, and
+``announces_exclusions`` in the settings of a directory worker.
 """
-
-
-def run_started_module(name: str) -> None:
-    """Run the successor of a module in :data:`STARTED_MODULES` as the main program."""
-    runpy.run_module(STARTED_MODULES[name], run_name="__main__", alter_sys=True)
 
 
 def respell_started_command(arguments: Sequence[str]) -> list[str]:

@@ -1,1 +1,1 @@
-"""Only for processes of 0.6.0. See :data:`hasys.model.previous_release.STARTED_MODULES`."""
+"""The entry point of the helper that copies a diverged replica to the quarantine."""

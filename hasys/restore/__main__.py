@@ -1,6 +1,6 @@
-"""Only for processes of 0.6.0. See :data:`hasys.model.previous_release.STARTED_MODULES`."""
+"""Run :mod:`hasys.features.backups.restore` for the directory worker, which is in the base and names no feature."""
 
-from hasys.model.previous_release import run_started_module
+import runpy
 
 if __name__ == "__main__":
-    run_started_module("hasys.restore")
+    runpy.run_module("hasys.features.backups.restore", run_name="__main__", alter_sys=True)

@@ -90,7 +90,21 @@ def test_entry_point_can_be_imported(module: str, function: str) -> None:
     assert callable(getattr(importlib.import_module(module), function))
 
 
-@pytest.mark.parametrize(("former", "current"), STARTED_MODULES.items())
+SUCCESSORS = {
+    "hasys.backup": "hasys.features.backups.restic",
+    "hasys.drill": "hasys.features.drills.sandbox",
+    "hasys.drill.mariadb": "hasys.features.backups.mariadb",
+    "hasys.node.backup_setup.fetch": "hasys.features.backups.steps.setup.fetch",
+    "hasys.node.kit.capture": "hasys.features.backups.steps.kit.capture",
+    "hasys.restore": "hasys.features.backups.restore",
+}
+
+
+def test_modules_that_only_the_previous_release_starts_are_listed_for_deletion() -> None:
+    assert set(STARTED_MODULES) == SUCCESSORS.keys() - {"hasys.restore"}
+
+
+@pytest.mark.parametrize(("former", "current"), SUCCESSORS.items())
 def test_module_that_the_previous_release_starts_runs_its_successor(
     former: str, current: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

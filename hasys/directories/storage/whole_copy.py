@@ -21,7 +21,7 @@ _COPYING = msg("quarantine_restore.copying", "hasys is copying the diverged data
 
 @dataclass(frozen=True, slots=True)
 class WholeCopyRequest:
-    """The input of ``python -m hasys.features.backups.restore``. It fails with the reason on its standard error."""
+    """The input of ``python -m hasys.restore``. It fails with the reason on its standard error."""
 
     group: str
     node: str
@@ -53,7 +53,7 @@ class WholeCopy:
         request = WholeCopyRequest(
             settings.group, settings.node, settings.directories, os.path.abspath(settings.data_dir), name, os.getpid()
         )
-        argv = (sys.executable, "-P", "-m", "hasys.features.backups.restore", settings.group)
+        argv = (sys.executable, "-P", "-m", "hasys.restore", settings.group)
         try:
             self._process = commands.Process(
                 argv, timeout=commands.UNTIL_STALLED, stdin=dataclass_json.encode(request), cwd="/"
