@@ -19,7 +19,7 @@ from hasys.util import commands
 from hasys.util.files import read_regular
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
-_RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
+_RECORD = re.compile(r"rmgr: (\S+) .*? tx: +(\d+),.*? desc: (.*)")
 _COMMIT_TIME = re.compile(r"\b(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)\.\d{6} UTC")
 _END_OF_WAL = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)|could not find a valid record after")
 """pg_waldump reports the end of the WAL as an error. After any other error, the number of commits is unknown."""
@@ -270,7 +270,7 @@ def count_in_span(
 
 
 def _count_records(lines: Iterable[str]) -> int:
-    return sum(line.startswith("rmgr: ") for line in lines)
+    return sum(1 for line in lines if _RECORD.match(line))
 
 
 def count_waldump_commits(records: Iterable[str]) -> int:

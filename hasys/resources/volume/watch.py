@@ -9,7 +9,6 @@ the peer's pulse rises again.
 
 import logging
 import math
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -18,6 +17,7 @@ from typing import Protocol
 
 import anyio
 
+from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.kinds import Ref, Resource, ref_of, wrap
 from hasys.api.schema.kinds.replicated_volume import REVERTED, STANDS_ALONE, describe_revert
 from hasys.config.state import records
@@ -234,7 +234,7 @@ class VolumeWatch:
         self, volume: pb.ReplicatedVolume, replica: _Replica, state: Volume, stands_alone: bool
     ) -> None:
         """Report this replica's writes if it has blocks of its own, while another replica is the one that serves."""
-        notes, now = replica.notes, int(time.time())
+        notes, now = replica.notes, protobuf_time_conversion.now().seconds
         if state.disk == UP_TO_DATE and all(peer.is_in_sync for peer in state.replicas):
             notes = replace(notes, alone_since=0, is_split=False)
         elif state.is_primary and not any(peer.is_connected for peer in state.replicas):
