@@ -18,7 +18,7 @@ from hasys.directories import control_protocol
 from hasys.directories.paths import control_socket_path, handoff_socket_path
 from hasys.directories.storage import incarnation, local_replica
 from hasys.directories.storage.metadata_file import MetadataFile
-from hasys.drill import agent_messages
+from hasys.features.drills.sandbox import agent_messages
 from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.util import dataclass_json
 from tests import ROOT

@@ -12,7 +12,7 @@ from tests.planted_bugs import BUGS
 from tools.checks.results import PROSE_VARIABLE, STEP_VARIABLE, Result, StepLog
 from tools.checks.steps import CI, unfinished_release_steps
 
-BUILD = "packages --check deb rpm python"
+BUILD = "packages --check deb rpm"
 ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
 

@@ -18,7 +18,7 @@ clients. To stop one of them: `hasys stop web@n2`.
 
 | you want to | |
 |---|---|
-| work on n2 | `hasys maintenance on --evacuate n2`, later `hasys maintenance off --evacuate n2` |
+| work on n2 | `hasys stop web`, later `hasys start web` |
 | see it \\| more | `hasys status` |
 
 ```sh
@@ -33,8 +33,8 @@ of them: `hasys stop web@n2`.
 
 you want to
 -------------  -------------------------
-work on n2     `hasys maintenance on --evacuate n2`, later
-               `hasys maintenance off --evacuate n2`
+work on n2     `hasys stop web`, later
+               `hasys start web`
 
 see it | more  `hasys status`
 

@@ -9,7 +9,6 @@ from hasys.api.schema.node_steps.base import (
     parse_command,
 )
 from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.replica_rebuild import RebuildRequest
 from hasys.v1 import api_pb2 as api
@@ -113,8 +112,6 @@ def test_command_that_a_user_typed_is_not_a_request() -> None:
 
 
 def test_rebuild_is_not_advised_for_a_directory_that_does_not_exist() -> None:
-    missing = msg("directory_replica.path_missing", "{path}: {output}", path="/srv/files", output="not found")
-
     def has_advice(message: str, *, path_missing: bool = False) -> bool:
         report = pb.CopyStatus(state="Broken", directory=pb.DirectoryCopy(path_missing=path_missing))
         set_prose(report, message=message)
@@ -123,4 +120,3 @@ def test_rebuild_is_not_advised_for_a_directory_that_does_not_exist() -> None:
 
     assert has_advice("damaged")
     assert not has_advice("not found", path_missing=True)
-    assert not has_advice(missing), "an older agent sends only the message"

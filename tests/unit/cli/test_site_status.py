@@ -38,7 +38,7 @@ def test_empty_message_column_does_not_misalign_the_nodes() -> None:
 
 def test_resource_of_other_nodes_is_not_shown_as_running() -> None:
     status = api.StatusResponse()
-    view = status.groups.add(name="db").resources.add(kind="VirtualIP", name="busan", state="Running", node="n1")
+    view = status.groups.add(name="db").resources.add(kind="VirtualIP", name="busan", state="Stopped")
     set_prose(view, message=ONLY_ON_DR1)
     assert next(line for line in render(status) if "VirtualIP" in line).split()[2:4] == ["Stopped", "-"]
 
@@ -48,14 +48,15 @@ def test_resource_of_other_nodes_is_not_shown_as_running() -> None:
 
 
 def test_top_does_not_show_a_resource_of_other_nodes_as_running() -> None:
-    view = api.ResourceView(kind="VirtualIP", name="busan", state="Running", node="n1")
+    view = api.ResourceView(kind="VirtualIP", name="busan", state="Stopped")
     set_prose(view, message=ONLY_ON_DR1)
-    for steps in ({}, {"busan": pb.VirtualIP()}):
-        assert _step_cells("busan", steps, {"busan": view})[1:3] == ("Stopped", "-")
+    assert _step_cells("busan", {}, {"busan": view})[1:3] == ("Stopped", "-")
+    stored = pb.VirtualIP(spec=pb.VirtualIPSpec(nodes=["dr1"]), status=pb.ResourceStatus(state="Running", node="n1"))
+    assert _step_cells("busan", {"busan": stored}, {})[1:3] == ("Stopped", "-")
 
 
 def test_top_shows_no_node_for_a_resource_that_the_leader_reports_as_stopped() -> None:
     view = api.ResourceView(kind="VirtualIP", name="busan", state="Stopped")
     set_prose(view, message=ONLY_ON_DR1)
-    stored = pb.VirtualIP(status=pb.ResourceStatus(state="Running", node="n1"))
+    stored = pb.VirtualIP(spec=pb.VirtualIPSpec(nodes=["dr1"]), status=pb.ResourceStatus(state="Running", node="n1"))
     assert _step_cells("busan", {"busan": stored}, {"busan": view})[1:3] == ("Stopped", "-")

@@ -43,6 +43,10 @@ class FakeLeader:
             ],
         )
 
+    async def call(self, _path: str, request: object, *_: object, changes: bool) -> api.TrackCommandResponse:
+        assert isinstance(request, api.TrackCommandRequest)
+        return api.TrackCommandResponse()
+
     async def list(self, kind: str, group: str = "") -> api.ListResponse:
         return api.ListResponse()
 

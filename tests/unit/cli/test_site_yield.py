@@ -30,6 +30,10 @@ class AlreadyYieldedSite:
             cluster=api.ClusterView(rival="dr1"), groups=[api.GroupView(name="shop", phase=phase)]
         )
 
+    async def call(self, _path: str, request: object, *_: object, changes: bool) -> api.TrackCommandResponse:
+        assert isinstance(request, api.TrackCommandRequest)
+        return api.TrackCommandResponse()
+
     async def list(self, kind: str, group: str = "") -> api.ListResponse:
         return api.ListResponse()
 

@@ -14,6 +14,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed, format_time
 from hasys.config import TAKEOVER_POLICIES
 from hasys.model.coded_messages import msg
+from hasys.model.message_codes import ReasonKind
 from hasys.model.placement_records import NodeState, Phase, ResourceState
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -281,4 +282,5 @@ def test_policy_safe_names_the_way_to_a_failover(policy: str, is_advised: bool) 
     group = view.groups[0]
     group.redundant = False
     set_prose(group, alone=msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node="n1"))
+    group.typed_alone.CopyFrom(pb.TypedReason(kind=ReasonKind.NEEDED_FOR_MAJORITY, nodes=["n1"]))
     assert has_message(format_status(view), "overview.policy_safe") == is_advised

@@ -18,7 +18,6 @@ from hasys.cli.commands.recover.command import command_lines
 from hasys.config import Member
 from hasys.conversion.records import reason_message
 from hasys.guard.clone_detection import AddressClaim
-from hasys.model.coded_messages import CodedText
 from hasys.model.data_restore import describe_time
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.message_codes import NO_REASON, Reason, ReasonKind
@@ -45,24 +44,19 @@ from tests.support.messages import has_message
 from tests.support.workflows.manifests import group_manifest, manifest, web_manifests
 
 
-def reason(code: str, **arguments: str) -> str:
-    return CodedText(code, [("", "because "), *arguments.items()])
-
-
 def cluster(
     phase: str,
     accepted: str = "",
     *,
     n1: str = "Ready",
     n2: str = "Ready",
-    why: str | Reason = NO_REASON,
+    why: Reason = NO_REASON,
     record: Any = None,
     **view: Any,
 ) -> Situation:
     """Return a cluster with a majority, whose group web was last assigned to n1.
 
     ``accepted`` lists forecasts such as ``Failover:n2``. The suffix ``!`` means a loss, and ``!!`` also a mixture.
-    A text as ``why`` comes from an older leader.
     """
     status = api.StatusResponse(nodes=[{"name": "n1", "state": n1}, {"name": "n2", "state": n2}])
     status.cluster.quorum = True
@@ -70,10 +64,7 @@ def cluster(
         fields = {"group": "web", "remedy": "hasys unprotect web", "interrupted": True, "host": "here", **record}
         status.cluster.unfinished_commands.add(**fields)
     group = status.groups.add(name="web", phase=phase, nodes={"n1": "", "n2": ""}, **view)
-    if isinstance(why, Reason):
-        group.typed_reason.CopyFrom(reason_message(why))
-    else:
-        set_prose(group, reason=why)
+    group.typed_reason.CopyFrom(reason_message(why))
     forecasts = {}
     for entry in accepted.split():
         action, node = entry.rstrip("!").split(":")
@@ -118,7 +109,6 @@ def summarize(plan: Plan) -> str:
 ALL, WEB, TO_N2 = Request(), Request("web"), Request("web", "n2")
 RETRIED = Request(tried=[Step(Action.RETRY, "web", "n1")])
 MAY_HOLD = Reason(ReasonKind.LOST_NODE_UNCONFIRMED, ("n1",))
-UNUSABLE = reason("postgresql.data_incomplete")
 INCOMPLETE_ON_N1 = [{"database": {"replicas": [{"node": "n1", "details": {"incomplete": True}}]}}]
 BOTH_LOSE = "Failover:n1! Failover:n2!"
 CASES = {
@@ -136,12 +126,11 @@ CASES = {
     "failed": (cluster("Failed", "Retry:n1 Switchover:n2"), ALL, "Retry n1"),
     "failed again": (cluster("Failed", "Retry:n1 Switchover:n2"), RETRIED, "Switchover n2"),
     "a broken program costs no data": (cluster("Failed", "Retry:n1 Failover:n2!"), RETRIED, "stuck"),
-    "forced to unusable data": (
-        cluster("Failed", "Retry:n1 Failover:n1 Failover:n2!", why=UNUSABLE),
-        ALL,
-        "Failover n2 DataLoss",
+    "only unusable data": (
+        cluster("Failed", "Retry:n1 Failover:n2!", n2="Lost", resources=INCOMPLETE_ON_N1),
+        RETRIED,
+        "stuck",
     ),
-    "only unusable data": (cluster("Failed", "Retry:n1 Failover:n2!", n2="Lost", why=UNUSABLE), RETRIED, "stuck"),
     "incomplete data is not forced": (
         cluster("Blocked", "Failover:n1!", n2="Lost", resources=INCOMPLETE_ON_N1),
         ALL,
@@ -152,8 +141,8 @@ CASES = {
         ALL,
         "Failover n2 DataLoss",
     ),
-    "older leader": (
-        cluster("Blocked", why=reason("placement.remote_takeover_possible", names="a, b")),
+    "two nodes can take over": (
+        cluster("Blocked", why=Reason(ReasonKind.TAKEOVER_POSSIBLE, ("a", "b"))),
         ALL,
         "ConfirmSite NodeOff NodeOff",
     ),
@@ -373,7 +362,7 @@ def test_replica_that_has_not_reported_yet_causes_no_question() -> None:
 @pytest.mark.usefixtures("instant_waits")
 def test_recovery_that_does_not_help_ends_with_the_cause(phase: str, error: type[Exception]) -> None:
     with pytest.raises(error, match="disk full"):
-        recover(lambda _: cluster(phase, "Retry:n1", why="disk full"))
+        recover(lambda _: cluster(phase, "Retry:n1", reason="disk full"))
 
 
 @pytest.mark.usefixtures("instant_waits")

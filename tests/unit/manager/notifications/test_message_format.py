@@ -4,10 +4,12 @@ import re
 
 import pytest
 
+from hasys.api.schema.prose_fields import set_prose
 from hasys.manager.notifications.incidents import MAX_EVENTS, merge_incidents
 from hasys.manager.notifications.message_format import MAX_SUBJECT_LENGTH, Message, MessageFormatter
 from hasys.manager.notifications.recommended_actions import advice_for
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.event_catalog import CATALOG, Severity
 from tests.support.manager.notifications.event_builders import event, failover, incident
 from tests.support.manager.notifications.harness import NOON, mail_contact
@@ -46,9 +48,11 @@ def test_message_starts_with_cause_and_advice_and_ends_with_link() -> None:
 
 
 def test_message_is_translated_for_korean_contact() -> None:
-    message = _format_message(incident(*failover(NOON)), language="ko")
+    events = failover(NOON)
+    set_prose(events[0], cause=msg("node_fault.agent", "the agent of {node} does not respond", node="n1"))
+    message = _format_message(incident(*events), language="ko")
     assert message.subject == "[경고] web 그룹이 장애 절체되어 n2 노드에서 실행 중입니다 - factory"
-    assert "\n원인: n1 노드가 응답하지 않습니다\n조치: 이전 노드가" in message.text
+    assert "\n원인: n1 노드의 에이전트가 응답하지 않습니다\n조치: 이전 노드가" in message.text
 
 
 def test_subject_starts_with_the_display_name_of_the_group() -> None:

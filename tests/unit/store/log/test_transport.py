@@ -155,6 +155,8 @@ async def test_feature_level_of_peer_is_known_while_it_is_connected() -> None:
 async def test_peer_before_the_oldest_release_is_refused_until_it_is_upgraded(level: int) -> None:
     transport, receiver = ManualTransport().transport, cast(Receiver, FakeReceiver("n2"))
     peer = transport.peers["n2"]
+    for path in peer.paths:
+        path.is_open = False
     with pytest.raises(PeerRejected, match=pattern("cluster_level.too_old", node="n2", release="0.6.0")):
         transport.on_hello(receiver, hello("n2", level))
     assert (transport.levels(), peer.certificate_error) == ({"n1": LEVEL}, "")

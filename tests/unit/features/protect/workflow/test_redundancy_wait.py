@@ -105,6 +105,7 @@ async def test_wait_ends_when_only_the_policy_prevents_a_failover(
     first = api.StatusResponse(cluster=api.ClusterView(policy=policy))
     first.groups.add().resources.add().copies.add(state=replica)
     set_prose(first.groups[0], alone=concat(reason, detail))
+    first.groups[0].typed_alone.kind = ReasonKind.VOTERS_UNREACHABLE if detail else ReasonKind.NEEDED_FOR_MAJORITY
     cluster = AsyncMock()
     cluster.get.return_value = pb.Object()
     cluster.status.side_effect = [first, api.StatusResponse(groups=[api.GroupView(redundant=True)])]
