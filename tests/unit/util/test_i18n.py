@@ -68,8 +68,8 @@ def test_current_message_without_its_code_is_translated():
 def test_nested_messages_without_codes_are_translated():
     printed = "startup failed; it is paused: no such object"
     ending = "no other node is left to try, retrying with backoff"
-    stored = f"web failed: web-app failed on n1: exit status 1: {printed}; {ending}"
+    stored = f"web-app failed on n1: exit status 1: {printed}; {ending}"
     assert korean_catalog().translate(stored) == (
-        f"web 그룹이 실패했습니다: web-app 리소스가 n1 노드에서 실패했습니다: 종료 코드 1: {printed}; "
+        f"web-app 리소스가 n1 노드에서 실패했습니다: 종료 코드 1: {printed}; "
         "시도할 다른 노드가 없어 간격을 늘려 가며 다시 시도합니다"
     )
