@@ -214,7 +214,7 @@ def test_every_command_has_man_page_and_every_shell_has_completion(tmp_path: Pat
     assert set(pages) == {"hasys", *(f"hasys-{name}" for name in COMMANDS)}
     assert "\\-\\-force" in pages["hasys-failover"]
     assert "hasys config edit group web" in pages["hasys-config"]
-    assert "member replace" in pages["hasys-member"]
+    assert "node replace" in pages["hasys-node"]
     assert (tmp_path / "zsh/site-functions/_hasys").read_text("utf-8").startswith("#compdef hasys\n")
     assert len([path for path in tmp_path.rglob("*") if path.is_file()]) == len(pages) + 3
 
