@@ -4,11 +4,11 @@ A device may reset its machine later than its driver says, or never, and only a 
 softdog is exact, and the other device remains for a kernel that no longer runs timers.
 """
 
+import sys
 from pathlib import Path
 
 from hasys.linux.procfs import read_value
 from hasys.util.files import path_exists
-from hasys.util.installation import is_rolled_back
 
 INTEL_TCO = "iTCO_wdt"
 """The identity of a watchdog that resets only at its second expiry. A hypervisor can disable that reset invisibly."""
@@ -29,4 +29,7 @@ def find_device() -> Path | None:
 
 def is_known_to_next_guard() -> bool:
     """Return whether this module is still installed. An older guard would inherit softdog and never pet it."""
-    return path_exists(Path(__file__)) and not is_rolled_back()
+    # A version's directory outlasts a rollback, but the package of 0.6.0 puts a link in the place of the launcher.
+    versions = Path(sys.prefix).parent
+    is_rolled_back = versions.name == "versions" and (versions.parent / "bin/python").is_symlink()
+    return path_exists(Path(__file__)) and not is_rolled_back

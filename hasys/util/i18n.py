@@ -29,6 +29,8 @@ _MIN_TEMPLATE_CHARS = 12
 """The number of fixed characters that a template needs to be recognized without its code."""
 _AMBIGUOUS_CODES = frozenset({"event.StartFailed", "object_wait.failed"})
 """The codes that are never matched by text, because their templates also match another message of older versions."""
+_AUDITED_CODES = frozenset({"event.ObjectCreated", "event.ObjectChanged", "event.ObjectDeleted"})
+"""The codes that are matched by text although their templates are short, because the audit log stores only text."""
 
 
 class Catalog:
@@ -88,7 +90,7 @@ class Catalog:
         current = {
             PLACEHOLDER.sub(r"{\1}", template): self._translations[code]
             for code, template in self.templates.items()
-            if code not in _AMBIGUOUS_CODES and _is_recognizable(template)
+            if code in _AUDITED_CODES or (code not in _AMBIGUOUS_CODES and _is_recognizable(template))
         }
         return TemplateMatcher(current | self._labels)
 

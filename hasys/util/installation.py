@@ -24,12 +24,6 @@ def lasting_python() -> str:
     return str(home / LAUNCHER) if home else sys.executable
 
 
-def is_rolled_back() -> bool:
-    """Return whether 0.6.0 was installed over this version. Its package puts a link in the place of the launcher."""
-    home = find_home()
-    return home is not None and (home / LAUNCHER).is_symlink()
-
-
 def is_own_python(path: str) -> bool:
     """Return whether a command that starts with ``path`` runs this installation, in whatever version."""
     home = find_home()

@@ -137,7 +137,7 @@ async def test_search_query_returns_matching_events(events: EventStore, query: s
                 group="web",
                 node="n2",
                 cause="n1 lost its gateway 192.168.0.1",
-                message="web fails over from n1 to n2: n1 lost its gateway 192.168.0.1",
+                message="web is failing over from n1 to n2: n1 lost its gateway 192.168.0.1",
             ),
             event(3, "GroupFailed", 3, group="web", node="n2", cause="db-01: exit status 1"),
             event(4, "OperationSucceeded", 4, node="n3", actor="kim via office", cause="점검입니다"),

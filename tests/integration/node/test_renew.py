@@ -185,7 +185,7 @@ def test_units_are_rewritten_and_each_process_restarts_separately(
     )
 
 
-@pytest.mark.parametrize("command", ["renew", "upgrade"])
+@pytest.mark.parametrize("command", ["renew", "node upgrade"])
 @pytest.mark.parametrize("step", range(1, 7))
 def test_killed_command_leaves_nothing_stopped_and_can_be_repeated(
     hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, step: int
@@ -210,10 +210,10 @@ def test_killed_command_leaves_nothing_stopped_and_can_be_repeated(
     monkeypatch.setattr(upgrade_restart, "_fallback_fencing_process", nullcontext)
     monkeypatch.setattr(upgrade_restart, "_roles_running_old_code", lambda _: not_restarted("store", "guard", "agent"))
 
-    assert hasys(command, "--unit-dir", unit_dir).exit_code == 137
+    assert hasys(*command.split(), "--unit-dir", unit_dir).exit_code == 137
     assert {call.split()[0] for call in systemctl.calls} <= {"daemon-reload", "is-active", "restart"}
     is_fatal = False
-    assert hasys(command, "--unit-dir", unit_dir).exit_code == 0
+    assert hasys(*command.split(), "--unit-dir", unit_dir).exit_code == 0
     assert not_restarted("store", "guard", "agent", "command-files") == []
 
 
@@ -286,19 +286,19 @@ def test_remove_deletes_all_units_of_this_installation(
     assert stopped[:2] == ["hasys-demo-n1.service", "hasys-demo-n2.service"]
 
 
-@pytest.mark.parametrize(("level", "exit_code"), [(2, 1), (3, 0), (4, 0)])
+@pytest.mark.parametrize(("level", "exit_code"), [(35, 1), (36, 0), (37, 0)])
 def test_version_that_cannot_read_the_data_is_refused(
     hasys: Run, unit_dir: Path, monkeypatch: pytest.MonkeyPatch, level: int, exit_code: int
 ) -> None:
     def connect(_context: object) -> Process:
         store = SimulatedCluster(is_idle=True)
-        store.set_level(3)
+        store.set_level(36)
         return store.client
 
-    monkeypatch.setattr("hasys.api.client.Client", connect)
+    monkeypatch.setattr(upgrade_restart, "Client", connect)
     result = hasys("renew", "--unit-dir", unit_dir, "--for-level", level)
     assert result.exit_code == exit_code
-    assert (has_message(result.stderr, "renew.level_unsupported", needed=3, level=2)) == bool(exit_code)
+    assert (has_message(result.stderr, "renew.level_unsupported", needed=36, level=35)) == bool(exit_code)
 
 
 @pytest.mark.slow

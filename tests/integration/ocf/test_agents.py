@@ -187,7 +187,10 @@ def test_resource_that_the_guard_cannot_stop_warns_about_each_node_without_fenci
 def test_apply_suggests_a_virtual_ip_and_a_longer_stop_timeout() -> None:
     address = resource("IPaddr2")
     address.spec.timeouts.stop.FromSeconds(121)
-    first, second = find_manifest_warnings([wrap(GROUP), wrap(address)])
+    assert len([*find_manifest_warnings([wrap(GROUP), wrap(address)])]) == 1, "the default timeout grows"
+    group = pb.Group.FromString(GROUP.SerializeToString())
+    group.spec.failover.stop_timeout.FromSeconds(100)
+    first, second = find_manifest_warnings([wrap(group), wrap(address)])
     assert ("VirtualIP" in first, "failover.stopTimeout" in second) == (True, True)
 
 

@@ -217,7 +217,7 @@ async def test_settings_travel_in_pages(node: Any, monkeypatch: pytest.MonkeyPat
     assert await list_settings(servers, "n1") == settings
     assert (len(node.results) == 1) == node.has_replies
     settings.append(Setting("too_long", "x" * 70_000, SettingSource.FILE))
-    with pytest.raises(ReplyLost, match=node.size_error):
+    with pytest.raises(ReplyLost if node.has_replies else CallFailed, match=node.size_error):
         await list_settings(servers, "n1")
 
 
