@@ -18,6 +18,8 @@ _ACTIVATED = "activated"
 _LEGACY = "legacy"
 """The package's copy of 0.6.0. The processes of that version run as the launcher's path, and import from ``lib``."""
 _PROGRAMS = ("hasys", "hasys-witness")
+_ISOLATE = "unset PYTHONHOME PYTHONPATH"
+"""The caller set these for another Python. The option -I would not protect the children that a process starts."""
 _EXECUTABLE_MODE = 0o755
 _MAX_SCANS = 20
 
@@ -29,7 +31,7 @@ def activate(version: Path) -> None:
     (version / _ACTIVATED).touch()
     sync_directory(version)  # The package deletes a directory without the marker, even if the launcher starts it.
     for name in (*(name for name in _PROGRAMS if (version / "bin" / name).exists()), launcher.name):
-        script = f'#!/bin/sh\nexec {shlex.quote(str(version / "bin" / name))} "$@"\n'
+        script = f'#!/bin/sh\n{_ISOLATE}\nexec {shlex.quote(str(version / "bin" / name))} "$@"\n'
         _replace(launcher.with_name(name), script)
     for alias in list(launcher.parent.glob("python3*")):  # The units of a former virtual environment here name these.
         _replace(alias, f'#!/bin/sh\nexec {shlex.quote(str(launcher))} "$@"\n')
@@ -49,7 +51,7 @@ def find_current(home: Path) -> Path | None:
     launcher = home / LAUNCHER
     if launcher.is_symlink() or not launcher.exists():
         return None
-    return Path(shlex.split(launcher.read_text("utf-8"), comments=True)[1]).parents[1]
+    return Path(shlex.split(launcher.read_text("utf-8"), comments=True)[-2]).parents[1]
 
 
 def ensure_launcher() -> None:

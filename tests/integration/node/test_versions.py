@@ -53,6 +53,15 @@ def test_process_and_its_children_keep_their_version_until_they_exit(home: Path)
     assert subprocess.check_output([home / "bin/python", "-c", CHILD_PREFIX], text=True) == f"{third}\n"
 
 
+@pytest.mark.parametrize("variable", ["PYTHONHOME", "PYTHONPATH"])
+def test_children_ignore_the_variables_of_another_python(home: Path, tmp_path: Path, variable: str) -> None:
+    """The package's command has the option -I, which its children do not inherit."""
+    version = install(home, "1")
+    (tmp_path / "sitecustomize.py").write_text("print('a foreign module')")
+    command = [home / "bin/python", "-Ic", CHILD_PREFIX]
+    assert subprocess.check_output(command, env={variable: str(tmp_path)}, text=True) == f"{version}\n"
+
+
 def test_launcher_gets_the_selinux_label_of_a_program(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     labels = {}
     monkeypatch.setattr(selinux, "mode", lambda: "enforcing")
