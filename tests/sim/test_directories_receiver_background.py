@@ -38,7 +38,8 @@ def test_background_work_may_complete_in_any_order(monkeypatch: pytest.MonkeyPat
                 with suppress(ApplyError):
                     objects.apply(AttributesChanged(change.id, Attributes(size=change.attributes.size)))
 
-            delay = rng.choice((0.001, 0.02, 0.3, 8))
+            # A disk that is this slow is a fault, and the replicas are compared only after all faults have ended.
+            delay = rng.choice((0.001, 0.02, 0.3, 8 if node.world.faults_enabled else 0.3))
             process.later(delay, truncate)
             process.later(delay + 0.01, on_done)
             return truncate
