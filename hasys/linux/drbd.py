@@ -12,7 +12,8 @@ from hasys.model import drbd_fencing, drbd_settings, drbd_status
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import StatusParseError, Volume
 from hasys.model.errors import HasysError
-from hasys.model.mount_table import HOLD_DIRECTORY
+from hasys.model.mount_table import HOLD_DIRECTORY, POSTPONEMENT_PREFIX
+from hasys.util.files import read_or_empty
 
 RunCommand = Callable[[tuple[str, ...]], Awaitable[tuple[int | None, str]]]
 """Runs a program to completion and returns its exit status and output. It may raise ``HasysError``."""
@@ -141,8 +142,23 @@ def victim_mark(resource: str) -> Path:
 
 
 def postponement_mark(resource: str) -> Path:
-    """Return the file which says that the agent has disconnected the volume until its peer has compared its disk."""
-    return Path(HOLD_DIRECTORY, "hasys-postponed-" + resource.replace("/", "_"))
+    """Return the file which says that hasys keeps the volume disconnected until a disk has been compared.
+
+    It is empty, unless the volume's unit has created it. It then names the node that must compare its own disk.
+    """
+    return Path(HOLD_DIRECTORY, POSTPONEMENT_PREFIX + resource.replace("/", "_"))
+
+
+def list_uncompared_resources(instance: str) -> list[str]:
+    """Return the resources that have been waiting for this node's agent since they were brought up."""
+    marks = Path(HOLD_DIRECTORY).glob(f"{POSTPONEMENT_PREFIX}*")
+    own = (mark for mark in marks if read_or_empty(mark).strip() == instance.encode())
+    return sorted(mark.name.removeprefix(POSTPONEMENT_PREFIX) for mark in own)
+
+
+def accepted_revert_mark(resource: str) -> Path:
+    """Return the file which tells the agent that an operator wants the local replica to serve despite its revert."""
+    return Path(HOLD_DIRECTORY, "hasys-accepted-" + resource.replace("/", "_"))
 
 
 def resolved_revert_mark(resource: str) -> Path:

@@ -843,7 +843,7 @@ _REASONS = (
         "SettingsChanged", N, "the configuration of {resource} was changed on {node}: {cause}",
         meaning="The configuration files of a PostgreSQL primary have changed, and its standbys receive them. The "
         "event names the parameters and files, but no values. hasys also reports with it that it has added its "
-        "handler to the resource file of a DRBD volume.",
+        "handler to the resource file of a DRBD volume, or has changed the volume's unit.",
     ),
     EventReason(
         "SettingsOverridden", N, "ALTER SYSTEM was undone for {resource} on {node}: {cause}",

@@ -13,6 +13,8 @@ HOLD_DIRECTORY = "/run/drbd"
 """DRBD's own runtime directory, which is the one that SELinux lets its handlers see. A reboot empties it."""
 HOLD_PREFIX = "hasys-hold-"
 """With the ``major:minor`` number of a device, it names the hold that a fence lifts before it unmounts the device."""
+POSTPONEMENT_PREFIX = "hasys-postponed-"
+"""The start of the name of a file in that directory which says that hasys has yet to connect a DRBD resource."""
 MOUNTINFO_PATH = "/proc/self/mountinfo"
 """The mount table of the calling process's mount namespace."""
 NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.ceph-fuse", "fuse.glusterfs", "lustre")

@@ -58,6 +58,7 @@ LATER_STEPS: set[object] = {
     service_steps.view_disk,
     volume_steps.reservation,
     volume_steps.resolve_revert,
+    volume_steps.accept_revert,
     volume_steps.stage_part,
     volume_steps.commit,
     volume_steps.unreserve,

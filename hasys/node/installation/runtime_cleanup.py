@@ -15,11 +15,11 @@ from hasys.guard.fence_plan_entries import AnyAddress, CgroupEntry, FuseEntry, P
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.output_filter import qualified_names
 from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
-from hasys.linux import cgroup
+from hasys.linux import cgroup, drbd
 from hasys.linux.netlink import RouteNetlink
 from hasys.reconciler.network.connection_hold_filter import hold_table_name
 from hasys.resources.systemd_unit import start_blocker
-from hasys.util import systemd
+from hasys.util import commands, systemd
 from hasys.util.files import read_or_empty
 from hasys.util.role_lock import RoleLock
 from hasys.util.waiting import wait_until
@@ -43,6 +43,9 @@ def clean_up_after_removal(config: NodeConfig) -> None:
         _forget_stopped_groups(config)
     if clean_up(config):
         _remove_service_drop_ins(config)
+    for resource in drbd.list_uncompared_resources(config.instance):  # No agent will connect them.
+        commands.output_or_empty(("drbdadm", "connect", resource), timeout=systemd.TIMEOUT_SECONDS)
+        drbd.postponement_mark(resource).unlink(missing_ok=True)
 
 
 def _forget_stopped_groups(config: NodeConfig) -> None:

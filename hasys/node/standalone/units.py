@@ -12,7 +12,7 @@ from hasys.api.schema.protobuf_time_conversion import duration, duration_field_s
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.model import scheduled_jobs
 from hasys.model.coded_messages import msg
-from hasys.model.mount_table import HOLD_DIRECTORY, HOLD_PREFIX
+from hasys.model.mount_table import HOLD_DIRECTORY, HOLD_PREFIX, POSTPONEMENT_PREFIX
 from hasys.ocf.agents import agent_path
 from hasys.ocf.environment import action_environment
 from hasys.ocf.secrets import read_secret_file
@@ -221,7 +221,10 @@ def _render(obj: pb.Object, node: str, variables: dict[str, str]) -> Sequence[st
             )
         case "replicated_volume":
             resource, device = obj.replicated_volume.spec.drbd_resource, shlex.quote(obj.replicated_volume.spec.device)
-            return (  # No agent would lift a hold that is left, and DRBD would wait for that.
+            mark = shlex.quote(f"{HOLD_DIRECTORY}/{POSTPONEMENT_PREFIX}{resource}")
+            connect = f"test ! -e {mark} || {{ rm {mark}; drbdadm connect {shlex.quote(resource)}; }}"
+            return (  # No agent would end a postponement, or lift a hold that is left, for which DRBD would wait.
+                f"ExecStartPre=-{shell(connect)}",
                 f"ExecStartPre={shell(f'rm -f {HOLD_DIRECTORY}/{HOLD_PREFIX}$(mountpoint -x {device})')}",
                 f"ExecStartPre={command_line('drbdadm', 'primary', resource)}",
                 *_render_mount(obj.replicated_volume.spec),

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from hasys.linux.drbd import postponement_mark, resolved_revert_mark, set_mark, victim_mark
+from hasys.linux.drbd import accepted_revert_mark, postponement_mark, resolved_revert_mark, set_mark, victim_mark
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import STAND_ALONE, Volume
 from hasys.model.drbd_volume_config import SPLIT_BRAIN
@@ -90,6 +90,10 @@ def resolve_revert(resource: str, is_victim: bool) -> None:
         volumes_host.run("drbdadm", "invalidate", resource)
     set_mark(resolved_revert_mark(resource))
     postponement_mark(resource).unlink(missing_ok=True)
+
+
+def accept_revert(resource: str) -> None:
+    set_mark(accepted_revert_mark(resource))
 
 
 def discard_changes(resource: str) -> None:

@@ -156,6 +156,7 @@ def get_handlers() -> Handlers:
             steps.set_aside.handled_by(set_aside),
             steps.quarantine.handled_by(quarantine),
             steps.resolve_revert.handled_by(volumes_repair.resolve_revert),
+            steps.accept_revert.handled_by(volumes_repair.accept_revert),
             steps.discard.handled_by(volumes_repair.discard_changes),
             steps.verify.handled_by(
                 lambda resource, device: serialize_volume(volumes_repair.verify(resource, device, seconds))

@@ -6,17 +6,20 @@ from functools import partial
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.linux.disks.device import number_of
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
+from hasys.model import cluster_level
+from hasys.model.drbd_boot import AgentStart
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.components import Components
 from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.monitoring.volume_metrics import VolumeMetrics
 from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
-from hasys.reconciler.replicas.volume_handlers import HandlerUpgrade, LocalVolume
+from hasys.reconciler.replicas.volume_handlers import HandlerUpgrade, LocalVolume, UnitUpgrade
 from hasys.reconciler.replicas.volumes import VolumeRecord
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.kind_registration import DRBD, FIND_REFUSAL, GET_RECORD, NEEDS_MAJORITY
 from hasys.resources.volume.watch import VolumeWatch
+from hasys.util import systemd
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -86,6 +89,10 @@ def list_local_volumes(node: str, cache: ObjectCache) -> list[LocalVolume]:
     ]
 
 
+def list_compared_volumes(node: str, cache: ObjectCache) -> list[LocalVolume]:
+    return list_local_volumes(node, cache) if cache.level >= cluster_level.REPLICA_COMPARISON else []
+
+
 async def wire(agent: Components) -> None:
     def is_mounted(volume: Resource) -> bool:
         assert isinstance(volume, pb.ReplicatedVolume)
@@ -112,9 +119,13 @@ async def wire(agent: Components) -> None:
         agent.config.data_dir,
         agent.reporter.set_replica_status,
         lambda: bool(agent.guard.leader_uptime()),
+        agent.config.instance,
     )
     agent.services[FIND_REFUSAL] = watch.find_refusal
+    link = systemd.UNIT_DIR / "multi-user.target.wants" / agent.systemctl.node_unit
+    start = AgentStart(agent.config.instance, link, agent.config.standalone_marker)
     agent.start(
+        UnitUpgrade(partial(list_compared_volumes, agent.node, agent.cache), start, agent.reporter.record_event),
         metrics,
         watch,
         HandlerUpgrade(partial(list_local_volumes, agent.node, agent.cache), DrbdAdmin(), agent.reporter.record_event),

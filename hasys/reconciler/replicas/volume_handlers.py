@@ -1,4 +1,4 @@
-"""Add the ``fence-peer`` handler to the resource files that a version of hasys without it has written."""
+"""Bring the files of this node's volumes up to date: the ``fence-peer`` handler, and the unit's wait for the agent."""
 
 import logging
 from collections.abc import Callable, Sequence
@@ -8,17 +8,20 @@ from typing import NamedTuple
 import anyio
 
 from hasys.api.schema.kinds import Ref
-from hasys.model import drbd_fencing
+from hasys.model import drbd_boot, drbd_fencing
 from hasys.model.coded_messages import msg
-from hasys.model.drbd_volume_config import CONFIG_DIR, from_resource_file
+from hasys.model.drbd_volume_config import CONFIG_DIR, from_resource_file, unit_name
 from hasys.model.errors import HasysError
 from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.util import systemd
 from hasys.util.async_commands import run_abandonable
 from hasys.util.files import path_exists, read_regular, replace_file
 
 log = logging.getLogger(__name__)
 
 INTERVAL_SECONDS = 10.0
+UNIT_INTERVAL_SECONDS = 2.0
+"""As short as that of the first pulse, so that a snapshot with a pulse also has the changed unit."""
 BACKUP_SUFFIX = ".before-handler"
 
 
@@ -91,6 +94,53 @@ class HandlerUpgrade:
             backup=backup,
         )
         self._record_event("SettingsChanged", volume.ref, 0, cause)
+
+
+class UnitUpgrade:
+    """Makes the unit of each volume leave the connection to the agent.
+
+    ``list_volumes`` must return none while a rollback is possible, because an earlier agent would never connect them.
+    """
+
+    def __init__(
+        self,
+        list_volumes: Callable[[], Sequence[LocalVolume]],
+        agent: drbd_boot.AgentStart,
+        record_event: Callable[[str, Ref, int, str], None],
+    ) -> None:
+        self._list_volumes, self._agent, self._record_event = list_volumes, agent, record_event
+        self._failed: set[str] = set()
+
+    async def run(self) -> None:
+        while True:
+            await self.examine_volumes()
+            await anyio.sleep(UNIT_INTERVAL_SECONDS)
+
+    async def examine_volumes(self) -> None:
+        for volume in self._list_volumes():
+            try:
+                await self._upgrade(volume)
+            except (HasysError, OSError) as e:
+                if volume.uid not in self._failed:
+                    log.warning("cannot change the unit of %s: %s", volume.resource, e)
+                self._failed.add(volume.uid)
+
+    async def _upgrade(self, volume: LocalVolume) -> None:
+        file = systemd.UNIT_DIR / unit_name(volume.resource)
+        if not await run_abandonable(path_exists, file):
+            return
+        old = (await run_abandonable(read_regular, file)).decode(errors="surrogateescape")
+        if (new := drbd_boot.postpone_connection(old, volume.resource, self._agent)) == old:
+            return
+        await run_abandonable(_write, file, new)
+        cause = msg(
+            "replicated_volume.unit_changed",
+            "{path} now connects DRBD at boot only after hasys has checked that the server was not reverted",
+            path=file,
+        )
+        self._record_event("SettingsChanged", volume.ref, 0, cause)
+        if systemd.is_running():
+            await run_abandonable(systemd.reload)
 
 
 def _write(path: Path, text: str) -> None:

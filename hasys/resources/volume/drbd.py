@@ -7,8 +7,10 @@ from hasys.linux.disks.device import WriteHold, number_of
 from hasys.linux.drbd import DrbdPaths
 from hasys.model import drbd_fencing
 from hasys.model.coded_messages import msg
+from hasys.model.drbd_settings import BOOT_SERVICE
 from hasys.model.drbd_status import Volume
 from hasys.model.errors import HasysError
+from hasys.util import systemd
 from hasys.util.async_commands import CommandRunner
 from hasys.util.commands import CommandHung
 
@@ -44,6 +46,18 @@ class DrbdAdmin:
 
     def forget_resolved_revert(self, resource: str) -> None:
         drbd.resolved_revert_mark(resource).unlink(missing_ok=True)
+
+    def is_revert_accepted(self, resource: str) -> bool:
+        return drbd.accepted_revert_mark(resource).exists()
+
+    def forget_accepted_revert(self, resource: str) -> None:
+        drbd.accepted_revert_mark(resource).unlink(missing_ok=True)
+
+    def list_uncompared_resources(self, instance: str) -> list[str]:
+        return drbd.list_uncompared_resources(instance)
+
+    def is_boot_service_enabled(self) -> bool:
+        return (systemd.UNIT_DIR / "multi-user.target.wants" / BOOT_SERVICE).exists()
 
     def is_postponed(self, resource: str) -> bool:
         return drbd.postponement_mark(resource).exists()

@@ -3,14 +3,13 @@
 DRBD's generation identifiers do not change while the nodes are connected, so it takes a disk that was reverted to a
 snapshot for a current one. Each node therefore raises a counter on its own disk, the *pulse*, and then reports it. A
 node whose pulse is below the stored one was reverted, and stays disconnected until an operator has chosen a side.
-DRBD connects at boot, before that comparison. A Secondary whose peer is lost therefore *postpones* the connection until
-the peer's pulse rises again.
+The volume's unit *postpones* the connection until that comparison (:mod:`hasys.model.drbd_boot`). A peer may lack
+such a unit, so a Secondary whose peer is lost also postpones it, until the peer's pulse rises again.
 """
 
 import logging
 import math
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
@@ -19,11 +18,11 @@ import anyio
 
 from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.kinds import Ref, Resource, ref_of, wrap
-from hasys.api.schema.kinds.replicated_volume import REVERTED, STANDS_ALONE, describe_revert
+from hasys.api.schema.kinds.replicated_volume import REVERTED, STANDS_ALONE, describe_revert_refusal
 from hasys.config.state import records
 from hasys.config.state.divergences import Divergence, DivergenceIndex
 from hasys.model import cluster_level
-from hasys.model.drbd_settings import describe_required_settings
+from hasys.model.drbd_settings import BOOT_SERVICE, describe_required_settings
 from hasys.model.drbd_status import CONSISTENT, OUTDATED, STAND_ALONE, UP_TO_DATE, Volume
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import NodeState
@@ -63,14 +62,17 @@ class ReplicaNotes:
     """When the replica began to be Primary without a connection, in seconds since the epoch. 0 once it is in sync."""
     is_split: bool = False
     """Whether its side of the present split brain has been reported."""
+    is_revert_accepted: bool = False
+    """Whether an operator has let it serve although it was reverted. It still stays disconnected."""
 
 
 def read_notes(data_dir: Path, uid: str) -> ReplicaNotes:
     """Return the notes about a replica. Without them, it counts as current. Raises ``OSError``."""
-    with suppress(records.Damaged):
-        if notes := records.read(data_dir / f"volume-{uid}.json", dataclass_json.parser(ReplicaNotes)):
-            return notes
-    return ReplicaNotes()
+    try:
+        return records.read(data_dir / f"volume-{uid}.json", dataclass_json.parser(ReplicaNotes)) or ReplicaNotes()
+    except records.Damaged:  # A copy of a running disk can tear them, so they count as the oldest.
+        write_notes(data_dir, uid, notes := ReplicaNotes(pulse=1))
+        return notes
 
 
 def write_notes(data_dir: Path, uid: str, notes: ReplicaNotes) -> None:
@@ -100,9 +102,10 @@ class VolumeWatch:
         data_dir: Path,
         report: Callable[[Ref, pb.CopyStatus], None],
         has_leader: Callable[[], bool],
+        instance: str,
     ) -> None:
         self._node, self._cache, self._drbd, self._data_dir = node, cache, drbd, data_dir
-        self._report, self._has_leader = report, has_leader
+        self._report, self._has_leader, self._instance = report, has_leader, instance
         self._replicas: dict[str, _Replica] = {}
 
     async def run(self) -> None:
@@ -111,16 +114,26 @@ class VolumeWatch:
             await anyio.sleep(INTERVAL_SECONDS)
 
     async def examine_volumes(self) -> None:
-        if not self._is_enabled:
-            return
-        volumes = list(self._list_volumes())
+        volumes = list(self._list_volumes()) if self._is_enabled else []
+        # Decided together with the listing, which may be the one that a reverted node had cached on its disk.
+        is_current = self._cache.synced and not self._cache.stale and self._has_leader()
+        if is_current:
+            await self._connect_unwatched_resources({volume.spec.drbd_resource for volume in volumes})
         if self._cache.synced:
             await self._release_replicas(self._replicas.keys() - {volume.metadata.uid for volume in volumes})
         for volume in volumes:
             try:
-                await self._examine(volume, await self._get_replica(volume))
+                await self._examine(volume, await self._get_replica(volume), is_current)
             except (HasysError, OSError) as e:  # The group's status reports a volume that is down.
                 log.debug("cannot examine the volume %s: %s", volume.metadata.name, e)
+
+    async def _connect_unwatched_resources(self, watched: set[str]) -> None:
+        """Connect what a unit has left to this agent, if there is no pulse to compare."""
+        for resource in set(self._drbd.list_uncompared_resources(self._instance)) - watched:
+            try:
+                await self._drbd.end_postponement(resource)
+            except (HasysError, OSError) as e:
+                log.warning("cannot connect the DRBD resource %s: %s", resource, e)
 
     async def _release_replicas(self, uids: set[str]) -> None:
         """Hand the replicas that are no longer managed here back to DRBD. Nothing else would connect them again."""
@@ -139,8 +152,10 @@ class VolumeWatch:
         if not isinstance(current, pb.ReplicatedVolume) or not self._is_enabled:
             return ""
         replica = await self._get_replica(current)
-        if self._is_reverted(current, replica):
-            return describe_revert(self._node, volume.metadata.name)
+        if self._is_reverted(current, replica) and not self._is_revert_accepted(replica):
+            nodes = self._cache.groups.get(volume.metadata.group, pb.Group()).spec.nodes
+            others = [node.name for node in nodes if node.name != self._node]
+            return describe_revert_refusal(self._node, volume.metadata.name, others)
         if self._has_served(current, replica):  # An existing service keeps running, but is not redundant.
             return ""
         settings = await self._drbd.list_required_settings(volume.spec.drbd_resource, volume.spec.device)
@@ -176,24 +191,30 @@ class VolumeWatch:
     def _is_reverted(self, volume: pb.ReplicatedVolume, replica: _Replica) -> bool:
         return 0 < replica.notes.pulse < self._get_stored_pulse(volume)
 
+    def _is_revert_accepted(self, replica: _Replica) -> bool:
+        return replica.notes.is_revert_accepted or self._drbd.is_revert_accepted(replica.resource)
+
     def _has_served(self, volume: pb.ReplicatedVolume, replica: _Replica) -> bool:
         is_reported = any(report.volume.has_served for report in volume.status.copies.values())
         return replica.has_served or is_reported or self._get_record(volume).system == volume.metadata.uid
 
-    async def _examine(self, volume: pb.ReplicatedVolume, replica: _Replica) -> None:
+    async def _examine(self, volume: pb.ReplicatedVolume, replica: _Replica, is_current: bool) -> None:
         resource = volume.spec.drbd_resource
         state = await self._drbd.status(resource, volume.spec.device)
         is_connected = all(peer.is_connected for peer in state.replicas)
         stands_alone = any(peer.state == STAND_ALONE for peer in state.replicas)
-        is_current = self._cache.synced and not self._cache.stale and self._has_leader()
         if is_current and self._drbd.is_revert_resolved(resource):
             await self._raise_pulse(volume, replica)
             self._drbd.forget_resolved_revert(resource)
         if is_reverted := self._is_reverted(volume, replica):
-            if not (state.is_primary or stands_alone):
-                await self._drbd.disconnect(resource)
+            await self._isolate(volume, replica, state, stands_alone)
         else:
-            await self._postpone_or_connect(volume, replica, state)
+            self._drbd.forget_accepted_revert(resource)
+            await self._update_notes(volume, replica, replace(replica.notes, is_revert_accepted=False))
+            if resource not in self._drbd.list_uncompared_resources(self._instance):
+                await self._postpone_or_connect(volume, replica, state)
+            elif is_current:
+                await self._drbd.end_postponement(resource)
             if is_current and (not is_connected or anyio.current_time() >= replica.pulsed_at + PULSE_SECONDS):
                 await self._raise_pulse(volume, replica)
                 replica.required_settings = await self._drbd.list_required_settings(resource, volume.spec.device)
@@ -202,9 +223,21 @@ class VolumeWatch:
         report = pb.CopyStatus(state=REVERTED if is_reverted else _name_state(state, stands_alone))
         report.volume.pulse, report.volume.has_served = replica.notes.pulse, self._has_served(volume, replica)
         report.volume.unsafe_settings.extend(replica.required_settings)
+        if self._drbd.is_boot_service_enabled():
+            report.volume.unsafe_settings.append(BOOT_SERVICE)
         if is_current and report != replica.report:
             replica.report = pb.CopyStatus.FromString(report.SerializeToString())  # The reporter adds the time.
             self._report(ref_of(wrap(volume)), report)
+
+    async def _isolate(self, volume: pb.ReplicatedVolume, replica: _Replica, state: Volume, stands_alone: bool) -> None:
+        """Keep a reverted replica disconnected. Even if it may serve, DRBD does not know all the blocks that differ."""
+        resource = volume.spec.drbd_resource
+        if self._is_revert_accepted(replica) and not self._drbd.is_victim(resource):
+            await self._update_notes(volume, replica, replace(replica.notes, is_revert_accepted=True))
+            if not (state.is_primary or self._drbd.is_postponed(resource)):  # StandAlone would prevent the promotion.
+                await self._drbd.postpone_connection(resource)
+        elif not (state.is_primary or stands_alone):
+            await self._drbd.disconnect(resource)
 
     async def _raise_pulse(self, volume: pb.ReplicatedVolume, replica: _Replica) -> None:
         pulse = max(replica.notes.pulse, self._get_stored_pulse(volume)) + 1

@@ -80,16 +80,7 @@ async def resolve(
 
     The victim's data is first backed up to an image. Raises ``HasysError``.
     """
-    if victim not in volume.nodes:
-        raise Refused(
-            msg(
-                "volume_workflow.unknown_victim",
-                "{node} is not a node of group {group}; use {names}",
-                node=victim,
-                group=volume.group,
-                names=", ".join(volume.nodes),
-            )
-        )
+    _check_victim(volume, victim)
     description, survivor = (
         f"hasys data volume resolve {volume.name} --victim {victim}",
         next(node for node in volume.nodes if node != victim),
@@ -152,6 +143,49 @@ async def resolve(
         writes.id for writes in diverged if writes.kind == "ReplicatedVolume" and volume.name in writes.resources
     ]:
         await cluster.resolve_divergence(volume.group, ids)
+
+
+def _check_victim(volume: VolumeInfo, victim: str) -> None:
+    if victim not in volume.nodes:
+        raise Refused(
+            msg(
+                "volume_workflow.unknown_victim",
+                "{node} is not a node of group {group}; use {names}",
+                node=victim,
+                group=volume.group,
+                names=", ".join(volume.nodes),
+            )
+        )
+
+
+async def accept_revert(
+    cluster: Client, volume: VolumeInfo, victim: str, on_progress: ProgressCallback = ignore_progress
+) -> None:
+    """Let a reverted replica serve without ``victim``, whose disk stays as it is. Raises ``HasysError``."""
+    _check_victim(volume, victim)
+    if (node := next((node for node in volume.reverted if node != victim), None)) is None:
+        raise Refused(
+            msg(
+                "volume_workflow.no_revert",
+                "--accept-loss starts a replica that was reverted to a snapshot, and {volume} has none except on the "
+                "victim; see 'hasys status'",
+                volume=volume.name,
+            )
+        )
+    command = f"hasys data volume resolve {volume.name} --victim {victim}"
+    await call_step(cluster, node, volume_steps.accept_revert(volume.spec.drbd_resource), f"{command} --accept-loss")
+    on_progress(
+        msg(
+            "volume_workflow.revert_accepted",
+            "{node} may now serve {volume} without the writes since its snapshot; start it with 'hasys failover "
+            "{group} --force --accept-loss --to {node}'. When {victim} is back or replaced, run '{command}'",
+            node=node,
+            volume=volume.name,
+            group=volume.group,
+            victim=victim,
+            command=command,
+        )
+    )
 
 
 async def keep_serving_side(cluster: Client, group: str, name: str, victim: str, on_progress: ProgressCallback) -> None:

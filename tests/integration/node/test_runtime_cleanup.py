@@ -82,6 +82,20 @@ def test_removal_frees_the_service_of_a_group_that_stopped_without_a_handover(
     assert (units / "mail.service.d").exists()
 
 
+def test_removal_connects_the_volumes_that_wait_for_the_agent(
+    removed_node: tuple[NodeConfig, list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config, calls = removed_node[0], []
+    monkeypatch.setattr(systemd, "RUNTIME_DIR", tmp_path / "units")
+    monkeypatch.setattr(runtime_cleanup.drbd, "HOLD_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr(runtime_cleanup.commands, "output_or_empty", lambda argv, timeout: calls.append(argv))
+    for resource, instance in (("r0", config.instance), ("r1", "other-n1")):
+        (tmp_path / f"hasys-postponed-{resource}").write_text(f"{instance}\n")
+    runtime_cleanup.clean_up_after_removal(config)
+    assert calls == [("drbdadm", "connect", "r0")]
+    assert [mark.name for mark in tmp_path.glob("hasys-postponed-*")] == ["hasys-postponed-r1"]
+
+
 def test_cleanup_unblocks_the_units_that_the_package_hook_has_blocked(
     removed_node: tuple[NodeConfig, list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,6 +1,8 @@
-"""The agent adds the fence-peer handler to a resource file from hasys 0.5, and to no other."""
+"""The agent adds the fence-peer handler to a resource file from hasys 0.5, and to no other, and changes the unit."""
 
 import re
+import shlex
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -8,13 +10,15 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.api.schema.kinds import wrap
-from hasys.model import drbd_fencing
+from hasys.model import cluster_level, drbd_boot, drbd_fencing
+from hasys.model.drbd_boot import AgentStart, postpone_connection
 from hasys.model.drbd_status import Volume
-from hasys.model.drbd_volume_config import render_resource_file
+from hasys.model.drbd_volume_config import render_resource_file, render_unit
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
-from hasys.reconciler.kinds.replicated_volume import list_local_volumes
+from hasys.reconciler.kinds.replicated_volume import list_compared_volumes, list_local_volumes
 from hasys.reconciler.replicas import volume_handlers
 from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.util import systemd
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.simulated_volumes import PLAN
@@ -40,7 +44,7 @@ class Node(DrbdAdmin):
         self.applied: list[str] = []
         group = pb.Group(metadata={"name": "db"}, spec={"nodes": [{"name": "n1"}, {"name": "n2"}]})
         volume = pb.ReplicatedVolume(metadata={"name": "data", "group": "db"}, spec={"drbd_resource": "data"})
-        cache = ObjectCache()
+        self.cache = cache = ObjectCache()
         cache.apply(WatchBatch([(wrap(group), False), (wrap(volume), False)], synced=True))
         self.upgrade = volume_handlers.HandlerUpgrade(lambda: list_local_volumes("n2", cache), self, self.record_event)
 
@@ -109,3 +113,50 @@ async def test_file_that_drbd_rejects_is_restored(node: Node) -> None:
     node.rejects_changes = True
     await node.upgrade.examine_volumes()
     assert (node.file.read_text(), node.applied, node.record_event.called) == (file_without_handler(), [], False)
+
+
+async def test_unit_is_changed_once_and_only_when_no_rollback_is_possible(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(systemd, "UNIT_DIR", tmp_path)
+    monkeypatch.setattr(systemd, "is_running", lambda: False)
+    (file := tmp_path / "drbd-volume-data.service").write_text(old := render_unit(PLAN, PLAN.sides[0]) + "# edited\n")
+    start = AgentStart("c-n2", Path("/link"), Path("/standalone"))
+    upgrade = volume_handlers.UnitUpgrade(lambda: list_compared_volumes("n2", node.cache), start, node.record_event)
+    node.cache.level = cluster_level.REPLICA_COMPARISON - 1
+    await upgrade.examine_volumes()
+    assert file.read_text() == old
+    node.cache.level += 1
+    for _ in range(2):
+        await upgrade.examine_volumes()
+    assert set(old.splitlines()) - set(file.read_text().splitlines()) == {"ExecStart=drbdadm adjust data"}
+    node.record_event.assert_called_once()
+    assert has_message(node.record_event.call_args.args[3], "replicated_volume.unit_changed", path=file)
+
+
+@pytest.mark.parametrize(
+    ("files", "calls"),
+    [
+        (["link"], "attach"),
+        ([], "adjust"),
+        (["link", "standalone"], "adjust"),
+        (["link", "broken"], "adjust"),
+    ],
+)
+def test_unit_connects_unless_an_agent_will(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: list[str], calls: str
+) -> None:
+    monkeypatch.setattr(drbd_boot, "HOLD_DIRECTORY", str(tmp_path / "run"))
+    for name in files:
+        (tmp_path / name).touch()
+    (program := tmp_path / "drbdadm").write_text(
+        "#!/bin/sh\ncase $1 in\n"
+        "--dry-run) echo 'test ! -e broken'; echo 'echo attach'; echo 'echo connect data' ;;\n"
+        "adjust) echo adjust ;;\nesac\n"
+    )
+    program.chmod(0o755)
+    start = AgentStart("c-n1", tmp_path / "link", tmp_path / "standalone")
+    command = shlex.split(postpone_connection("ExecStart=drbdadm adjust data", "data", start).partition("=")[2])
+    output = subprocess.check_output(command, cwd=tmp_path, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, text=True)
+    assert output.strip() == calls
+    assert (tmp_path / "run/hasys-postponed-data").exists() == (calls == "attach")

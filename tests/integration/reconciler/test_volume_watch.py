@@ -15,6 +15,7 @@ from hasys.model.drbd_settings import list_required_settings
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache, WatchBatch
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.watch import ReplicaNotes, VolumeWatch, write_notes
+from hasys.util import systemd
 from hasys.util.async_commands import run_abandonable
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -43,7 +44,7 @@ class Node:
             metadata={"name": "data", "group": "db", "uid": "uid"}, spec={"drbd_resource": "r0", "device": "/dev/drbd0"}
         )
         self.volume.status.copies["n2"].volume.pulse = 10
-        self.watch = VolumeWatch("n1", self.cache, self.admin, directory, self._store, lambda: self.has_leader)
+        self.watch = VolumeWatch("n1", self.cache, self.admin, directory, self._store, lambda: self.has_leader, "c-n1")
 
     def _store(self, ref: Ref, status: pb.CopyStatus) -> None:
         self.volume.status.copies["n1"].CopyFrom(status)
@@ -59,6 +60,12 @@ class Node:
         group = group_of(self.group, {Ref("ReplicatedVolume", "db", "data"): wrap(self.volume)})
         return group.reverted_replica or group.divergence
 
+    def boot(self, instance: str = "c-n1") -> None:
+        """Do what the volume's unit does."""
+        self.drbd.set(state="StandAlone", peer_role="Unknown", peer_disk="DUnknown")
+        drbd.set_mark(mark := drbd.postponement_mark("r0"))
+        mark.write_text(f"{instance}\n")
+
     def lose_peer(self) -> None:
         self.drbd.set(state=self.drbd.searching, peer_role="Unknown", peer_disk="DUnknown")
 
@@ -66,6 +73,7 @@ class Node:
 @pytest.fixture(params=[8, 9])
 def node(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
     monkeypatch.setattr(drbd, "HOLD_DIRECTORY", str(tmp_path / "run"))
+    monkeypatch.setattr(systemd, "UNIT_DIR", tmp_path / "units")
     return Node(tmp_path, request.param)
 
 
@@ -81,6 +89,66 @@ async def test_reverted_replica_is_neither_promoted_nor_connected_until_it_is_re
     assert node.volume.status.copies["n1"].volume.pulse > 9
     assert not await node.examine()
     assert not node.explain_not_redundant()
+
+
+@pytest.mark.parametrize(("pulse", "calls"), [(9, ["connect r0"]), (3, ["disconnect r0"])])
+async def test_replica_connects_after_a_boot_only_if_a_leader_confirms_its_pulse(
+    node: Node, pulse: int, calls: list[str]
+) -> None:
+    await run_abandonable(write_notes, node.directory, "uid", ReplicaNotes(pulse=pulse))
+    node.boot()
+    node.has_leader = False
+    await node.examine()
+    assert not node.drbd.calls
+    node.has_leader = True
+    node.volume.status.copies["n1"].volume.pulse = 9
+    await node.examine()
+    assert node.drbd.calls == calls
+    assert not node.admin.is_postponed("r0")
+
+
+@pytest.mark.parametrize(("instance", "calls"), [("c-n1", ["connect r0"]), ("other-n1", [])])
+@pytest.mark.parametrize("cause", ["level", "group"])
+async def test_replica_that_has_no_pulse_is_connected_by_the_agent_for_which_it_waits(
+    node: Node, cause: str, instance: str, calls: list[str]
+) -> None:
+    node.boot(instance)
+    if cause == "level":
+        node.cache.level -= 1
+    else:
+        del node.group.spec.nodes[0]
+    node.cache.apply(WatchBatch([(wrap(node.group), False), (wrap(node.volume), False)], synced=True))
+    await node.watch.examine_volumes()
+    assert node.drbd.calls == calls
+
+
+async def test_replica_whose_notes_are_damaged_counts_as_reverted(node: Node) -> None:
+    (node.directory / "volume-uid.json").write_bytes(bytes(163))
+    node.volume.status.copies["n1"].volume.pulse = 9
+    assert has_message(await node.examine(), "replicated_volume.reverted", node="n1")
+
+
+async def test_accepted_revert_is_promoted_also_after_a_boot_but_never_connected(node: Node) -> None:
+    await run_abandonable(write_notes, node.directory, "uid", ReplicaNotes(pulse=3))
+    node.volume.status.copies["n1"].volume.pulse = 9
+    assert has_message(await node.examine(), "replicated_volume.accept_revert", other="n2")
+    drbd.set_mark(drbd.accepted_revert_mark("r0"))
+    for _ in range(2):
+        node.volume.status.copies["n1"].volume.pulse = 9  # The leader keeps the highest one.
+        assert not await node.examine()
+        assert not (await node.admin.status("r0", "/dev/drbd0")).start_blocker()
+        node.admin.forget_accepted_revert("r0")
+        node.boot()
+        node.watch = VolumeWatch("n1", node.cache, node.admin, node.directory, node._store, lambda: True, "c-n1")
+    assert "connect r0" not in node.drbd.calls
+
+
+async def test_service_that_connects_at_boot_ends_the_redundancy_but_stops_nothing(node: Node) -> None:
+    (wants := systemd.UNIT_DIR / "multi-user.target.wants").mkdir(parents=True)
+    (wants / "drbd.service").touch()
+    del node.group.status.copies["data"]
+    assert not await node.examine()
+    assert has_message(node.explain_not_redundant(), "drbd_settings.connects_at_boot", node="n1")
 
 
 async def test_standby_connects_to_a_lost_peer_only_after_that_has_compared_its_disk(node: Node) -> None:

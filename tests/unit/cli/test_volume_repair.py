@@ -339,3 +339,18 @@ def test_reverted_replica_is_not_connected_but_saved_and_replaced_whole(
         "resolve_revert n2",
         "discard n1",
     ]
+
+
+@pytest.mark.parametrize(("reverted", "steps"), [(["n1"], ["accept_revert n1"]), (["n2"], []), ([], [])])
+def test_accepted_loss_needs_a_reverted_replica_and_leaves_the_victim_alone(
+    hasys: Run,
+    prepare_replies: Callable[..., VolumeSteps],
+    monkeypatch: pytest.MonkeyPatch,
+    reverted: list[str],
+    steps: list[str],
+) -> None:
+    nodes = prepare_replies()
+    monkeypatch.setattr(lookup, "list_reverted_nodes", lambda _: reverted)
+    output = hasys("data", "volume", "resolve", "data", "--victim", "n2", "--accept-loss").output
+    assert has_message(output, "volume_workflow.revert_accepted" if steps else "volume_workflow.no_revert")
+    assert nodes.steps == steps

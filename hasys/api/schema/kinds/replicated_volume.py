@@ -1,6 +1,6 @@
 """The ReplicatedVolume kind: a file system on a volume that DRBD replicates."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.kinds.postgresql import REPLICA_STATES
@@ -25,6 +25,18 @@ def describe_revert(node: str, volume: str) -> str:
         t"{node} was reverted to a snapshot, so its replica of {volume} is outdated; to save it in an image and "
         t"replace it, run 'hasys data volume resolve {volume} --victim {node}'",
     )
+
+
+def describe_revert_refusal(node: str, volume: str, others: Sequence[str]) -> str:
+    """Return why a reverted replica is not promoted, with the way out if the other replicas are lost."""
+    way_out = msg(
+        "replicated_volume.accept_revert",
+        "if {other} is gone for good, give up the writes since the snapshot with 'hasys data volume resolve {volume} "
+        "--victim {other} --accept-loss'",
+        volume=volume,
+        other=next(iter(others), "NODE"),
+    )
+    return concat(describe_revert(node, volume), "; ", way_out)
 
 
 def explain_reverted_volumes(members: Iterable[pb.Object]) -> str:

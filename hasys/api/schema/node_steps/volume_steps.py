@@ -135,6 +135,11 @@ def resolve_revert(resource: str, is_victim: bool) -> None:
     """End a revert to a snapshot. The victim needs every block again, because DRBD does not know which differ."""
 
 
+@step("node volume accept_revert")
+def accept_revert(resource: str) -> None:
+    """Let a replica serve although it was reverted to a snapshot. It stays disconnected."""
+
+
 @step("node volume discard")
 def discard(resource: str) -> None:
     """Reconnect and overwrite the replica with the peer's data."""

@@ -7,7 +7,7 @@ import click
 
 from hasys.api.schema.string_formats import check_ip_address
 from hasys.api.schema.string_formats import check_label as label_fault
-from hasys.cli.cluster_connection import DurationParam, run_with_client
+from hasys.cli.cluster_connection import DurationParam, run_even_alone, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.printing import print_message
@@ -191,8 +191,13 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
     metavar="DIR",
     help="Directory on the victim node in which to save the image.",
 )
+@click.option(
+    "--accept-loss",
+    is_flag=True,
+    help="If the victim is gone: let a replica that was reverted to a snapshot serve without the writes since.",
+)
 @context_option
-def resolve(name: str, group: str, victim: str, aside: str) -> None:
+def resolve(name: str, group: str, victim: str, aside: str, accept_loss: bool) -> None:
     """Resolve a split brain, saving the victim's data in an image.
 
     The volume continues with the other node's data. Nothing is discarded before the image is complete. If there is not
@@ -201,6 +206,13 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
     from hasys.workflows.volumes import repair
     from hasys.workflows.volumes.lookup import with_volume
 
+    if accept_loss:
+        run_even_alone(
+            lambda cluster: with_volume(
+                cluster, name, group, lambda info: repair.accept_revert(cluster, info, victim, print_message)
+            )
+        )
+        return
     if not aside.startswith("/"):
         raise click.UsageError(
             msg("cli_volume.aside_not_absolute", "--save-to {path}: the path must be absolute", path=aside)

@@ -139,8 +139,8 @@ class _GroupWriter:
                 msg(
                     "pacemaker_import.replicated_volume",
                     "DRBD and its file system become a ReplicatedVolume with its own checks and timeouts; bring DRBD "
-                    "up at boot ('systemctl enable drbd'), and replace the crm-fence-peer handlers in its "
-                    "configuration with the handler of hasys",
+                    "up at boot with the unit from the reference of ReplicatedVolume, and replace the crm-fence-peer "
+                    "handlers in its configuration with the handler of hasys",
                 ),
                 drbd.primitive.line,
             )
