@@ -205,13 +205,13 @@ take_over_on_same_timeline = _patcher(in_sync_set, "_apply_become_primary", _beg
 
 TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
     "a standalone node marks the arbiter disk first": (ARBITER, 29, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
-    "a dropped replica is notified first": (ALONE_ALLOWED, 23, _patcher(FakeAgent, "settle", _skip_settle)),
+    "a dropped replica is notified first": (ALONE_ALLOWED, 129, _patcher(FakeAgent, "settle", _skip_settle)),
     "a node that wrote alone leaves the timeline": (ALONE_ALLOWED, 23, _keep_diverged_replica_on_timeline),
     "the report of the node that has the group prevails": (
         ALONE_ALLOWED, 0, _patcher(in_sync_set, "_apply_reported_set", _accept_report_from_any_node),
     ),
     "a standalone decision expires when the stored record advances": (
-        ALONE_ALLOWED, 23, _patcher(ReplicaMetadata, "newest_in_sync_set", _always_prefer_newer_generation),
+        ALONE_ALLOWED, 237, _patcher(ReplicaMetadata, "newest_in_sync_set", _always_prefer_newer_generation),
     ),
     "an inconsistent replica never becomes the primary": (ALONE_ALLOWED, 37, _allow_inconsistent_primary),
     "only a complete replica overwrites another": (
