@@ -19,7 +19,7 @@ from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 ENVIRONMENT_FIELD = "env"
-HIDDEN_EARLIER = "(hidden earlier value)"
+HIDDEN_EARLIER = "(hidden-earlier)"
 """The placeholder in a previous manifest for which the stored value is no substitute."""
 
 

@@ -851,7 +851,7 @@ async def test_environment_is_hidden_and_its_placeholder_is_never_stored(
     assert "s3cret" not in f"{export} {await kim.list()} {await kim.list('Event')}"
 
     await admin.apply([pb.Object.FromString(original.SerializeToString().replace(b"s3cret", b"change"))])
-    assert '"DSN":"(hidden earlier value)"' in await previous_manifest()
+    assert '"DSN":"(hidden-earlier)"' in await previous_manifest()
 
     getattr(export, field).metadata.CopyFrom(pb.Metadata(name="copy", group="web"))
     with pytest.raises(Invalid) as raised:

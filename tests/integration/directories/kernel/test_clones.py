@@ -276,7 +276,7 @@ def test_worker_that_records_no_changes_is_refused(pair: Environment) -> None:
 
     async def run_agent() -> None:
         async with anyio.create_task_group() as tasks:
-            context: Any = SimpleNamespace(local=n2, tasks=tasks)
+            context: Any = SimpleNamespace(local=SimpleNamespace(node="n2"), tasks=tasks)
             with pytest.raises(Refused, match=pattern("directory_clone.older_primary")):
                 await clone_for_backup(context, supervise(n2, records_changes=False)).__aenter__()
 
