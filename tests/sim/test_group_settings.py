@@ -16,7 +16,7 @@ from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simul
 from tests.support.messages import has_message
 
 OLD, NEW = "192.0.2.100", "192.0.2.101"
-INSTALL = f"module install mariadb --group db --node n1 --node n2 --set address={OLD}/24 --set check-address=no"
+INSTALL = f"protect --module mariadb --group db --node n1 --node n2 --set address={OLD}/24 --set check-address=no"
 
 
 @pytest.fixture

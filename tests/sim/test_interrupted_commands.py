@@ -72,9 +72,9 @@ class Scenario:
 
 
 SCENARIOS = {
-    "module install": Scenario(f"{INSTALL} --set config=local"),
-    "module install: rollback": Scenario(f"{INSTALL} --set config=local", starts_fail=True),
-    "module install: volume": Scenario(f"{INSTALL} --set data=volume --set device=/dev/sdb --set resource=data"),
+    "protect --module": Scenario(f"{INSTALL} --set config=local"),
+    "protect --module: rollback": Scenario(f"{INSTALL} --set config=local", starts_fail=True),
+    "protect --module: volume": Scenario(f"{INSTALL} --set data=volume --set device=/dev/sdb --set resource=data"),
     "module upgrade": Scenario("module upgrade db --set config=replicated --yes", (f"{INSTALL} --set config=local",)),
     "protect": Scenario(f"{PROTECT} --no-module"),
     "protect: rollback": Scenario(f"{PROTECT} --no-module", starts_fail=True),
@@ -338,7 +338,9 @@ def list_cases() -> Iterator[Any]:
                 "hangup",
             )
             is_repetition &= fault != "SIGKILL" or name not in ("protect: merge", "data restore: database and programs")
-            is_deep = is_repetition or (fault == "power loss" and name not in ("module install", "postgresql restore"))
+            is_deep = is_repetition or (
+                fault == "power loss" and name not in ("protect --module", "postgresql restore")
+            )
             yield pytest.param(name, fault, marks=[pytest.mark.deep] if is_deep else [])
 
 
@@ -372,7 +374,7 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["module install", "module upgrade", "protect", "cluster site move", "cluster site yield"]
+    "name", ["protect --module", "module upgrade", "protect", "cluster site move", "cluster site yield"]
 )
 def test_sigterm_acts_like_ctrl_c(name: str) -> None:
     with prepared(SCENARIOS[name]) as cluster:
@@ -384,7 +386,7 @@ def test_sigterm_acts_like_ctrl_c(name: str) -> None:
 
 @pytest.mark.parametrize("fault", ["SIGKILL", "power loss"])
 def test_installation_that_dies_after_the_final_copy_raises_one_event_and_can_be_repeated(fault: str) -> None:
-    scenario = SCENARIOS["module install: volume"]
+    scenario = SCENARIOS["protect --module: volume"]
     with prepared(scenario) as cluster:
         steps = cluster.run(*shlex.split(scenario.command)).steps
     commit = next(number for number, request in enumerate(steps, 1) if "commit" in str(request))
@@ -399,7 +401,7 @@ def test_installation_that_dies_after_the_final_copy_raises_one_event_and_can_be
 
 
 def test_second_interrupted_installation_is_undone_to_the_state_before_the_first() -> None:
-    with prepared(scenario := SCENARIOS["module install"]) as cluster:
+    with prepared(scenario := SCENARIOS["protect --module"]) as cluster:
         for _ in range(2):
             assert interrupt(cluster, scenario.command, "SIGKILL", 2).exit_status == "died"
         cluster.must_run("unprotect", "db", "--yes")  # It waits until the leader has noticed the kill.
@@ -454,7 +456,7 @@ def test_site_remedy_is_advised_until_the_last_timed_stop_has_ended(name: str, s
 
 
 def test_notice_appears_for_a_group_that_does_not_exist_until_it_is_cancelled() -> None:
-    with prepared(scenario := SCENARIOS["module install"]) as cluster:
+    with prepared(scenario := SCENARIOS["protect --module"]) as cluster:
         interrupt(cluster, scenario.command, "SIGKILL", 2)
         cluster.sleep(SILENCE_SECONDS + 2)
         cluster.must_run("cancel", "unfinished-db", "--dry-run")
@@ -482,7 +484,7 @@ def test_running_command_writes_nothing_gets_no_remedy_and_excludes_another() ->
 
 
 def test_installation_is_undone_on_a_standby_with_the_data_while_the_first_node_is_off() -> None:
-    with prepared(scenario := SCENARIOS["module install: rollback"]) as cluster:
+    with prepared(scenario := SCENARIOS["protect --module: rollback"]) as cluster:
         interrupt(cluster, scenario.command, "SIGKILL", 5)
         cluster.nodes.leases.alive.remove("n1")
         cluster.sleep(SILENCE_SECONDS + 2)
