@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from hasys.linux.procfs import read_value
 from hasys.model import drbd_fencing, drbd_settings, drbd_status
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import StatusParseError, Volume
 from hasys.model.errors import HasysError
 from hasys.model.mount_table import HOLD_DIRECTORY, POSTPONEMENT_PREFIX
-from hasys.util.files import read_or_empty
 
 RunCommand = Callable[[tuple[str, ...]], Awaitable[tuple[int | None, str]]]
 """Runs a program to completion and returns its exit status and output. It may raise ``HasysError``."""
@@ -152,7 +152,7 @@ def postponement_mark(resource: str) -> Path:
 def list_uncompared_resources(instance: str) -> list[str]:
     """Return the resources that have been waiting for this node's agent since they were brought up."""
     marks = Path(HOLD_DIRECTORY).glob(f"{POSTPONEMENT_PREFIX}*")
-    own = (mark for mark in marks if read_or_empty(mark).strip() == instance.encode())
+    own = (mark for mark in marks if read_value(mark) == instance)
     return sorted(mark.name.removeprefix(POSTPONEMENT_PREFIX) for mark in own)
 
 

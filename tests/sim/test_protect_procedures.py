@@ -178,7 +178,7 @@ def test_manifest_is_saved_before_the_first_change_unless_the_user_declines(clus
 
 def test_group_that_appears_during_the_question_is_not_rolled_back(cluster: ProtectionCluster) -> None:
     session = replace(cluster.open_session(User()), confirm=lambda default: run(cluster, protect))
-    with pytest.raises(Refused, match=pattern("protect.already_protected")):
+    with pytest.raises(Refused, match=pattern("protect.group_exists")):
         protect(session)
     assert cluster.settle() == PROTECTED
 

@@ -324,29 +324,30 @@ class SupervisedDriver(Driver):
             if result := await self._service.find_unnoticed_exit():
                 return result
         self._start_time_passed = True
-        await self._report_escaped_processes()
-        self._update_condition_from_status()
+        self._update_condition_from_status(escaped=await self._report_escaped_processes())
         if not self._service.paths.in_drill:  # The next resource need not wait for this.
             await protect_from_logouts(self.context, self._service.paths.cgroup)
         with self._quiescer.offer() if self._quiescer else nullcontext():
             return await self._service.wait_for_exit()
 
-    def _update_condition_from_status(self) -> None:
+    def _update_condition_from_status(self, **changes: object) -> None:
         """Update the condition from the status that the service reports."""
         status = self._service.status
         parts = self._script_problem, status.message, self._escaped if self._start_time_passed else ""
         state = status.state if self._start_time_passed else State.STARTING
-        self.set_state(state, join_texts("; ", filter(None, parts)), degraded=status.degraded or bool(parts[0]))
+        message = join_texts("; ", filter(None, parts))
+        self.set_state(state, message, degraded=status.degraded or bool(parts[0]), **changes)
 
-    async def _report_escaped_processes(self) -> None:
-        """Report in advance any process that a fence could not kill."""
+    async def _report_escaped_processes(self) -> bool | None:
+        """Report in advance any process that a fence could not kill, and return whether its escape is evident."""
         # Reading /proc may block for a process whose disk hangs. The previous result then stays stored.
         with anyio.move_on_after(LOOKUP_TIMEOUT_SECONDS), suppress(TemporaryError):
             escape = await self._service.find_escape()
             if escape.message and escape.message != self._escaped:
                 self.context.record_event("NotFenceable", escape.message)
             self._escaped = escape.message
-            self.set_state(self.condition.state, self.condition.message, escaped=escape.is_evident)
+            return escape.is_evident
+        return self.condition.escaped
 
 
 def command_fingerprint(message: Message) -> str:
