@@ -33,16 +33,12 @@ function renderPanel(difference: object): string {
 }
 
 test.each([
-  [{ key: 'package:php' }, 31, true, true],
-  [{ key: 'package:php' }, 30, true, false],
-  [{ key: 'package:php' }, 31, false, false],
-  [{ key: 'package:php', accepted: true }, 31, true, false],
-  [{ key: 'data:/srv' }, 31, true, false],
-])('a fix of %o at level %i (operator: %s) is offered: %s', (difference, level, operate, expected) => {
+  [{ key: 'package:php' }, true, true],
+  [{ key: 'package:php' }, false, false],
+  [{ key: 'package:php', accepted: true }, true, false],
+  [{ key: 'data:/srv' }, true, false],
+])('a fix of %o (operator: %s) is offered: %s', (difference, operate, expected) => {
   permissions.operate = operate
-  client.setQueryData(['level', 'c'], {
-    objects: [{ kind: { case: 'cluster', value: { status: { level } } } }],
-  })
   expect(renderPanel(difference).includes('differences.fix')).toBe(expected)
 })
 

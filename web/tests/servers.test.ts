@@ -11,10 +11,10 @@ test('the output stands in for the join command only on an older node', () => {
 
 test('a task names the machine that it waits for', () => {
   const parse = (line: string) => parseJoinTask(create(TaskSchema, { spec: { arguments: line.split(' ') } }))
-  expect(parse('member replace n1 n4 --address a')).toEqual({ name: 'n4', old: 'n1', waits: true })
-  expect(parse('member add w --address a')).toEqual({ name: 'w', waits: false })
-  expect(parse('member add n3 --include db')).toEqual({ name: 'n3', waits: true })
-  expect(parse('member remove n3')).toBeUndefined()
+  expect(parse('node replace n1 n4 --address a')).toEqual({ name: 'n4', old: 'n1', waits: true })
+  expect(parse('node add w --address a')).toEqual({ name: 'w', waits: false })
+  expect(parse('node add n3 --include db')).toEqual({ name: 'n3', waits: true })
+  expect(parse('node remove n3')).toBeUndefined()
 })
 
 test('a Standby is not in sync while one of its replicas resyncs', () => {
